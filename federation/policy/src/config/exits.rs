@@ -11,12 +11,13 @@ use super::{
     diagnostic::{Location, Report},
     federation::StandInEntry,
     key::At,
-    never,
+    misspellings, never, published,
     region_file::RegionFile,
 };
 use crate::{
     flows::{DeclaredExit, Exit, derive, field_sources},
     guarantee::{breaches, close},
+    residency::GuardedClaims,
 };
 
 /// Completes a configuration whose tables have been read. `report` gets the mistakes of the file, and
@@ -33,9 +34,15 @@ pub(super) fn complete(
     let guarantees = tables.map(|table| never::compile(table, own, &compiled.policy.rules, report));
     compiled.guarantees = guarantees.collect();
     never::check_size(root.never.items(), &compiled.guarantees, report);
+    // A rule with an error is missing, so a right location could pass for a misspelt one.
+    if !report.has_errors() {
+        misspellings::check(root, compiled, report);
+    }
+    published::check(root, compiled, report);
     let (exits, locations): (Vec<_>, Vec<_>) = declared(root, report).into_iter().unzip();
     compiled.flows = derive(compiled, &exits).into();
     compiled.policy.field_sources = field_sources(compiled).into();
+    compiled.policy.guarded = guarded(compiled).into();
     let found = breaches(&compiled.guarantees, &compiled.flows);
     for (DeclaredExit { exit, .. }, location) in exits.iter().zip(&locations) {
         let mut reported = BTreeSet::new();
@@ -47,6 +54,24 @@ pub(super) fn complete(
         }
     }
     compiled.breaches = found;
+}
+
+/// Returns the claims that guarantees keep from the receiver of each border, or from a stand-in of it. No
+/// other exit takes single claims out: a token that other regions introspect is wrapped, or has none.
+fn guarded(compiled: &CompiledConfig) -> GuardedClaims {
+    let mut guarded = GuardedClaims::default();
+    let receivers = compiled.flows.iter().filter_map(|flow| {
+        let Exit::Border(id) = &flow.exit else { return None };
+        Some((id, flow.receiver.jurisdiction.as_ref()))
+    });
+    for (id, place) in receivers.collect::<BTreeSet<_>>() {
+        for guarantee in &compiled.guarantees {
+            if !place.is_some_and(|place| guarantee.outside.contains(place)) {
+                guarded.add(id, guarantee.covered_claims());
+            }
+        }
+    }
+    guarded
 }
 
 /// Returns the exits as the files name them, also those to regions that the federation document lacks.

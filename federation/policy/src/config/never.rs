@@ -26,10 +26,10 @@ const RECORDED_BYTES_MAX: usize = 16 * 1024;
 pub(super) struct NeverTable {
     /// Locations of the claims in the global token, for every provider. A location covers its members, and
     /// every value that is derived from it. Write this, `classes`, or both.
-    claims: Key<List<Pointer>>,
+    pub(super) claims: Key<List<Pointer>>,
     /// Classes of claims. A class covers every claim that a rule with this class reads, also to drop it, and
     /// the standard claims of OpenID Connect that have it.
-    classes: Key<List<ClaimClass>>,
+    pub(super) classes: Key<List<ClaimClass>>,
     /// The jurisdictions that the claims never leave. The region's own must be among them.
     outside: Required<List<String>>,
     /// Kinds of derived values that may leave all the same. "condition" is the result of `when` of a rule, or

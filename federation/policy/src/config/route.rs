@@ -1,11 +1,13 @@
 //! `[[client.route]]`: the services behind a gateway.
 
+use std::collections::BTreeMap;
+
 use exequatur_core::region::RegionId;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{
-    diagnostic::Report,
+    diagnostic::{Report, Severity},
     gateway::refuse_empty,
     key::{At, Key, List, Required},
     scalar::SecretFile,
@@ -34,9 +36,9 @@ pub(super) struct RouteTable {
     #[schemars(transform = Mark::Label)]
     path: Key<String>,
     /// Where the exported gateway sends the requests: scheme, host and port, such as
-    /// `http://127.0.0.1:8080`. Only `exequatur config export` reads it.
+    /// `http://127.0.0.1:8080`. An address of another region needs `border`.
     #[schemars(transform = Mark::NotInCopy)]
-    service: Key<String>,
+    pub(super) service: Key<String>,
     /// The `id` or `audience` of the service's `[[resource]]`, whose `introspect_as` must name the
     /// client. Several routes may share one. With `border`, it is the `id` in the other region.
     pub(super) resource: Required<String>,
@@ -69,7 +71,7 @@ struct OAuth2ProxyTable {
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct BorderTable {
     /// The region of the service.
-    to: Required<String>,
+    pub(super) to: Required<String>,
     /// One of the `purposes` of the `[[border]]`.
     #[schemars(transform = Mark::NotInCopy)]
     purpose: Required<String>,
@@ -83,10 +85,13 @@ pub(super) struct BorderTable {
 pub(super) fn compile(key: &Key<List<RouteTable>>, report: &mut Report<'_>) -> Vec<Route> {
     refuse_empty(key, report);
     let mut routes: Vec<Route> = Vec::new();
+    // The positions of the routes by the name of their host and their path. A gateway can have thousands.
+    let mut known: BTreeMap<(String, String), Vec<usize>> = BTreeMap::new();
     for table in key.items() {
         let Some(route) = route(table, report) else { continue };
         let host = &route.host;
-        let same_path = || routes.iter().filter(|other| other.path == route.path);
+        let similar = known.entry((host.name().to_owned(), route.path.clone())).or_default();
+        let same_path = || similar.iter().filter_map(|position| routes.get(*position));
         let is_rival = |other: &&Route| {
             other.host.has_name_of(host) && other.requirements != route.requirements
         };
@@ -103,6 +108,7 @@ pub(super) fn compile(key: &Key<List<RouteTable>>, report: &mut Report<'_>) -> V
             let hint = "give each service a host name or a path of its own".to_owned();
             report.warning(&table.host.location, message, Some(hint));
         }
+        similar.push(routes.len());
         routes.push(route);
     }
     routes
@@ -198,7 +204,7 @@ fn check_local(table: &RouteTable, client: &Client, tables: &Tables<'_>, report:
     let Some(name) = table.resource.as_str() else { return };
     if let Some((_, resource)) = tables.resource_named(name) {
         check_resource(table, client, resource, report);
-    } else if tables.unread.is_empty() {
+    } else if tables.unread.is_empty() && !report.is_full(Severity::Error) {
         let known: Vec<&str> = tables.resources.iter().flat_map(|(_, r)| names(r)).collect();
         let message = format!("`{name}` is not a resource of this region");
         report.error(&table.resource.location, message, meant(name, &known));

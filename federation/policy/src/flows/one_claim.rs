@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     claims::{Pointer, PointerError},
-    guarantee::Guarantee,
+    guarantee::{Guarantee, KnownClaims},
     region_policy::Resource,
 };
 
@@ -93,10 +93,22 @@ impl Register<'_> {
         let is_read = sources.iter().any(|source| source.reads(pointer))
             || policy.rules.iter().flat_map(|rule| &rule.from).any(|claim| overlap(claim, pointer));
         if !is_regional && !is_read {
-            notes.push(format!(
-                "No claim rule of this region reads `{pointer}`, so only a whole token can carry it. The answer \
-                 is the same for a misspelt name."
-            ));
+            let unread = format!(
+                "No claim rule of this region reads `{pointer}`, so only a whole token can carry it."
+            );
+            // "It does not leave" would be true of a misspelt name, and would pass for the answer.
+            let known = KnownClaims::new(policy);
+            let is_ruled =
+                |claim: &Pointer| policy.rules.iter().any(|rule| rule.from.contains(claim));
+            if let Some(meant) = known.meant(pointer, is_ruled) {
+                let name = meant.to_string();
+                let mut answer = self.for_claim(&ClaimQuestion { name, pointer: meant.clone() });
+                answer
+                    .notes
+                    .insert(0, format!("{unread} The answer is about `{meant}`, which one reads."));
+                return answer;
+            }
+            notes.push(unread);
         }
         let is_only_regional = is_regional && !is_read;
         let subject = if is_only_regional {

@@ -164,6 +164,13 @@ fn the_answer_for_a_claim_names_an_exception_and_no_closed_path() {
 }
 
 #[test]
+fn a_misspelt_name_gets_the_answer_for_the_claim_that_it_means() {
+    let (sentence, notes) = answer(REGION, "Plan");
+    assert_eq!(sentence, answer(REGION, "/plan").0);
+    assert!(notes.contains("`/Plan`") && notes.contains("is about `/plan`"), "{notes}");
+}
+
+#[test]
 fn the_answer_for_a_claim_names_the_services_that_get_it() {
     assert!(!answer(REGION, "/plan").1.contains("these services"));
     let released =
@@ -236,7 +243,7 @@ fn the_providers_id_is_known_by_the_name_that_services_have_for_it() {
     assert!(notes.contains("that this region makes from `/email`"), "{notes}");
     assert!(notes.contains("to these services: `urn:a:orders` (as `provider_sub`"), "{notes}");
 
-    assert!(answer(REGION, "provider_sub").1.contains("the same for a misspelt name"));
+    assert!(answer(REGION, "provider_sub").1.contains("only a whole token"));
 }
 
 #[test]

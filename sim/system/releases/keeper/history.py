@@ -162,7 +162,7 @@ class History:
         add_table(region, CLAIM)
         apply(region, "--share", "5%")
         self.copy_notes(region)
-        edit(region, '"/phone_number"', '"/phone_number/verified"')
+        edit(region, '"/phone_number"', '"/phone_number/extension"')
         region.ask("config", "weaken", "--reason", "assessment 14", "--yes")
         self.copy_notes(region)
         apply(region)
