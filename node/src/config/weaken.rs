@@ -20,7 +20,8 @@ It puts nothing in force: `exequatur apply` or a watch does that afterwards. Ove
 operator must apply the change.
 
 A change weakens a guarantee if it removes or loosens one. While the region has a guarantee, so does a
-new or changed destination or jurisdiction, a changed class, and a changed rule for a value in `except`.
+new or changed destination or jurisdiction, a changed class, a changed rule for a value in `except`, and
+a guaranteed claim for a further service, client or address of a route.
 
 The consent is to exactly these sentences, and replaces an earlier one. It ends with the next revision,
 or after 7 days.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     config::CompiledConfig,
-    flows::{Data, Flow, FlowChange, ProviderServer, provider_servers},
+    flows::{Data, Flow, FlowChange, ProviderServer, Recipient, Recipients, provider_servers},
 };
 
 /// The data that one receiver gets by one path.
@@ -20,7 +20,7 @@ pub struct Outflow {
     /// The way out of the region, such as `border grant`.
     pub path: String,
     /// The line that permits it, such as `line 12`. Data that no longer leaves has none, and neither has
-    /// a server of a provider.
+    /// a receiver without a declared jurisdiction, such as a provider's server or the address of a route.
     pub place: Option<String>,
     /// Each kind of data in words.
     pub data: Vec<String>,
@@ -55,9 +55,56 @@ pub(super) fn compare(
     });
     let [earlier, later] =
         [old, Some(new)].map(|side| side.map(provider_servers).unwrap_or_default());
-    let leaves = later.difference(&earlier).map(to_server).chain(leaves);
-    let ends = earlier.difference(&later).map(to_server);
+    let (given, withdrawn) = compare_recipients(old, new);
+    let leaves = later.difference(&earlier).map(to_server).chain(given).chain(leaves);
+    let ends = earlier.difference(&later).map(to_server).chain(withdrawn);
     (leaves.collect(), ends.chain(group(new, &ended, |flow| (None, words(flow)))).collect())
+}
+
+/// Returns what recipients newly get, and what they no longer get.
+///
+/// The address of a route is a destination like any other. Services and clients count only with guaranteed
+/// claims: the rest of the plan has their other claims.
+fn compare_recipients(
+    old: Option<&CompiledConfig>,
+    new: &CompiledConfig,
+) -> (Vec<Outflow>, Vec<Outflow>) {
+    let guarantees = old.into_iter().chain([new]).flat_map(|side| &side.guarantees);
+    let guarantees: Vec<_> = guarantees.collect();
+    let is_listed = |recipient: Recipient<'_>, data: &Data| {
+        let is_field = matches!(data, Data::Claim(source) if source.class.is_none());
+        matches!(recipient, Recipient::Address(_)) && !is_field
+            || guarantees.iter().any(|guarantee| guarantee.covers(data))
+    };
+    let before = old.map(Recipients::new).unwrap_or_default();
+    let after = Recipients::new(new);
+    let [added, ended] =
+        [after.beyond(&before, is_listed), before.beyond(&after, is_listed)].map(|found| {
+            found
+                .into_iter()
+                .map(|(recipient, data)| (recipient, data.to_string()))
+                .collect::<BTreeSet<_>>()
+        });
+    let given = added.iter().map(|entry @ (recipient, words)| {
+        let remark = if ended.contains(entry) { ", by a changed rule" } else { "" };
+        (*recipient, format!("{words}{remark}"))
+    });
+    (to_recipients(given), to_recipients(ended.difference(&added).cloned()))
+}
+
+fn to_recipients<'c>(entries: impl Iterator<Item = (Recipient<'c>, String)>) -> Vec<Outflow> {
+    let mut groups = BTreeMap::<_, Vec<String>>::new();
+    for (recipient, words) in entries {
+        groups.entry(recipient).or_default().push(words);
+    }
+    let outflows = groups.into_iter().map(|(recipient, data)| Outflow {
+        receiver: format!("{recipient} (unknown jurisdiction)"),
+        is_abroad: true,
+        path: recipient.path().to_owned(),
+        place: None,
+        data,
+    });
+    outflows.collect()
 }
 
 fn to_server(server: &ProviderServer) -> Outflow {

@@ -92,7 +92,7 @@ pub(crate) fn field_sources(compiled: &CompiledConfig) -> BTreeMap<String, Finge
     region.providers.iter().map(|provider| (provider.name.clone(), digest(provider))).collect()
 }
 
-struct Region<'c> {
+pub(super) struct Region<'c> {
     compiled: &'c CompiledConfig,
     /// One entry for each `[[provider]]`. Its tenants and aliases read tokens alike.
     providers: Vec<&'c Provider>,
@@ -101,7 +101,7 @@ struct Region<'c> {
 }
 
 impl<'c> Region<'c> {
-    fn new(compiled: &'c CompiledConfig) -> Self {
+    pub(super) fn new(compiled: &'c CompiledConfig) -> Self {
         let providers = compiled.policy.providers.values();
         let providers: BTreeMap<&str, &Provider> =
             providers.map(|provider| (provider.name.as_str(), provider)).collect();
@@ -187,6 +187,16 @@ impl<'c> Region<'c> {
                 )
             }
         };
+        let basis = Basis {
+            legal: rule.legal_basis.clone(),
+            owner: Some(rule.owner.clone()),
+            expires: Some(rule.limits.expires),
+        };
+        Delivery { path, receiver, data: self.grant(rule), basis: Some(basis) }
+    }
+
+    /// Returns what a grant or an assertion for a border contains.
+    pub(super) fn grant(&self, rule: &BorderRule) -> Vec<Data> {
         let fields = Fields {
             scope: !rule.scopes.is_empty(),
             acr: rule.limits.acr.is_some(),
@@ -198,12 +208,7 @@ impl<'c> Region<'c> {
             self.providers.iter().filter(|one| users.contains_key(&one.declared_issuer));
         let sources =
             self.released(&rule.claims).chain(providers.flat_map(|one| fields.sources(one)));
-        let basis = Basis {
-            legal: rule.legal_basis.clone(),
-            owner: Some(rule.owner.clone()),
-            expires: Some(rule.limits.expires),
-        };
-        Delivery { path, receiver, data: self.with_pseudonym(sources), basis: Some(basis) }
+        self.with_pseudonym(sources)
     }
 
     /// Returns what the holder of a token for a resource can read.
@@ -213,7 +218,7 @@ impl<'c> Region<'c> {
     }
 
     /// Returns the sources of the protocol's fields in a token for a resource.
-    fn fields(&self, resource: &Resource) -> Vec<Source> {
+    pub(super) fn fields(&self, resource: &Resource) -> Vec<Source> {
         let fields = Fields {
             scope: !resource.scopes.is_empty(),
             acr: resource.acr.is_some(),
@@ -231,9 +236,9 @@ impl<'c> Region<'c> {
         self.providers.iter().flat_map(of_provider).collect()
     }
 
-    /// Returns the sources of the provider's id of a user in a token that a resource gets at `now`.
-    fn provider_ids(&self, resource: &Resource, now: UnixTime) -> Vec<Source> {
-        let ids = resource.provider_subjects.as_ref().filter(|ids| ids.are_released(now));
+    /// Returns the sources of the provider's id of a user in a token for a resource, until their last day.
+    pub(super) fn provider_ids(&self, resource: &Resource) -> Vec<Source> {
+        let ids = resource.provider_subjects.as_ref();
         let Some(provider) = ids.and_then(|ids| self.compiled.policy.providers.get(&ids.issuer))
         else {
             return Vec::new();
@@ -245,12 +250,12 @@ impl<'c> Region<'c> {
         sources
     }
 
-    fn released(&self, names: &[String]) -> impl Iterator<Item = Source> {
+    pub(super) fn released(&self, names: &[String]) -> impl Iterator<Item = Source> {
         let claims = names.iter().filter_map(|name| self.compiled.policy.claim_sources.get(name));
         claims.flat_map(|claim| claim.sources.iter().cloned())
     }
 
-    fn with_pseudonym(&self, sources: impl Iterator<Item = Source>) -> Vec<Data> {
+    pub(super) fn with_pseudonym(&self, sources: impl Iterator<Item = Source>) -> Vec<Data> {
         let claims = sources.chain(self.tested.iter().cloned()).map(Data::Claim);
         claims.chain([Data::Pseudonym]).collect()
     }
@@ -293,9 +298,10 @@ pub(super) fn service_sources(
 ) -> Vec<(&Resource, Vec<Source>)> {
     let region = Region::new(compiled);
     let sources = |resource: &Resource| {
+        let has_ids = resource.provider_subjects.as_ref().is_some_and(|ids| ids.are_released(now));
         (region.released(&resource.claims))
             .chain(region.fields(resource))
-            .chain(region.provider_ids(resource, now))
+            .chain(region.provider_ids(resource).into_iter().filter(|_| has_ids))
             .chain(region.tested.iter().cloned())
             .collect()
     };

@@ -17,12 +17,12 @@ use crate::{
 /// What the flows, and so the guarantees, do not cover. Every answer about them ends with these sentences.
 pub const NOT_COVERED: [&str; 10] = [
     "The provider: it has every claim, and it gets tokens and ids at its introspection endpoint and its user API.",
-    "Clients, gateways and services: they get tokens and answers wherever they run.",
+    "Where clients, gateways and services run, and who has their credentials. A guaranteed claim reaches a further one, or a further address of a route, only with the consent of the role privacy.",
     "The database, the key store, backups and the proxy: they get rows and what is signed wherever they run.",
     "Operators: reports, maps of ids and bundles go to whoever has the role.",
     "Traces, logs, metrics, status lists and the feed of revocations: they have no claims, but ids of requests and networks.",
     "A token or an event that others send to the wrong region: that region can read all of it.",
-    "The same value in a claim that the guarantee does not name, such as an email address in `/preferred_username`.",
+    "A changed form of the value in a claim that the guarantee does not name, such as the first part of an email address.",
     "What can be inferred from whether, when and for which service a user gets a token, and from the scopes and the names of claims in its audit record.",
     "What services and receivers do with the data afterwards.",
     "Jurisdictions and classes are declared by operators. No node verifies where a machine is.",

@@ -12,6 +12,7 @@ mod flow;
 mod one_basis;
 mod one_claim;
 mod provider;
+mod recipients;
 mod register;
 #[cfg(test)]
 mod register_test;
@@ -25,6 +26,7 @@ pub use flow::{Basis, Data, Exit, Flow, FlowPath, NOT_COVERED, Place, Receiver};
 pub use one_basis::{BasisAnswer, BasisDependent};
 pub use one_claim::{ClaimAnswer, ClaimQuestion};
 pub use provider::{ProviderServer, provider_servers};
+pub(crate) use recipients::{Recipient, Recipients};
 pub use register::{FlowState, Register, RegisterEntry};
 pub(crate) use source::claim_sources;
 pub use source::{ClaimSources, Derivation, Source};

@@ -137,6 +137,11 @@ impl Source {
         }
     }
 
+    /// Returns whether the result is the claim's value, and not a part of it or something derived.
+    pub(super) fn is_whole_value(&self) -> bool {
+        self.derivation.is_none() && self.action == ClaimAction::Keep.as_str()
+    }
+
     /// Returns whether the result can contain the claim at `pointer`, a part of it, or something that is
     /// derived from these.
     #[must_use]
@@ -225,6 +230,10 @@ fn action_words(rule: &ClaimRule) -> String {
     match &rule.selector {
         Selector::Each(Some(member)) => format!("{action}, `{member}` of each element"),
         Selector::Keys => format!("{action}, the names of its members"),
+        Selector::Members(members) => {
+            let members: Vec<&str> = members.iter().map(Pointer::as_str).collect();
+            format!("{action}, of an object its names and `{}` of each", members.join("`, `"))
+        }
         Selector::Each(None) | Selector::Split(_) | Selector::Whole => action,
     }
 }
@@ -251,7 +260,7 @@ fn definition(rule: &ClaimRule) -> Fingerprint {
     let separator = match rule.selector {
         Selector::Split(Separator::Comma) => ",",
         Selector::Split(Separator::Space) => " ",
-        Selector::Each(_) | Selector::Keys | Selector::Whole => "",
+        Selector::Each(_) | Selector::Keys | Selector::Members(_) | Selector::Whole => "",
     };
     let from: Vec<&str> = rule.from.iter().map(Pointer::as_str).collect();
     let when = rule.when.as_ref().map(|when| (when.at.as_str(), &when.equals));

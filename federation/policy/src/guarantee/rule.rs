@@ -12,7 +12,7 @@ use crate::{
 
 /// The classes of the standard claims (OpenID Connect Core section 5.1). A guarantee for a class covers
 /// them whatever a rule calls them.
-const STANDARD_CLAIMS: [(ClaimClass, &[&str]); 3] = [
+pub(super) const STANDARD_CLAIMS: [(ClaimClass, &[&str]); 3] = [
     (
         ClaimClass::Contact,
         &["/address/formatted", "/address/street_address", "/email", "/phone_number"],
@@ -141,13 +141,17 @@ impl Guarantee {
     /// because no reviewer could judge that receiver.
     #[must_use]
     pub fn forbids(&self, flow: &Flow) -> bool {
-        let is_excepted = matches!(&flow.data, Data::Claim(source)
-            if source.derivation.is_some_and(|derivation| self.except.contains(&derivation)));
-        flow.receiver.jurisdiction.is_none() || self.is_left_by(flow) && !is_excepted
+        flow.receiver.jurisdiction.is_none() || self.is_left_by(flow) && !self.excepts(&flow.data)
+    }
+
+    /// Returns whether the data is a derived value of a kind that may leave.
+    pub(super) fn excepts(&self, data: &Data) -> bool {
+        matches!(data, Data::Claim(source)
+            if source.derivation.is_some_and(|derivation| self.except.contains(&derivation)))
     }
 
     /// Returns whether it lets no data leave, of what it covers, that `other` keeps in.
-    pub(super) fn is_as_strict_as(&self, other: &Self) -> bool {
+    pub(crate) fn is_as_strict_as(&self, other: &Self) -> bool {
         self.outside.is_subset(&other.outside) && self.except.is_subset(&other.except)
     }
 }

@@ -304,6 +304,6 @@ fn a_breach_has_the_lines_of_the_revision_on_a_machine_with_other_settings() {
     let merged = with_machine_settings(&revision, &machine).unwrap();
     let mut on_machine = compiled(&merged);
     assert_ne!(on_machine.breaches, compiled(&revision).breaches);
-    on_machine.renumber(&RevisionLines::new(&revision, &merged));
+    on_machine.renumber("region.toml", &RevisionLines::new(&revision, &merged));
     assert_eq!(on_machine.breaches, compiled(&revision).breaches);
 }

@@ -2,7 +2,8 @@
 //!
 //! A guarantee rests on what the files declare: where a receiver is, which class a claim has, and how little
 //! an excepted value says. A change of those could bypass it without a breach. So such a change
-//! counts as weakening, like the removal of the guarantee itself.
+//! counts as weakening, like the removal of the guarantee itself. So does a guaranteed claim for a further
+//! service, client or address, because no file says where those are.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,7 @@ use super::rule::{Breach, Guarantee};
 use crate::{
     claims::Pointer,
     config::CompiledConfig,
-    flows::{Data, Exit, Flow, FlowPath, Receiver, provider_servers},
+    flows::{Data, Exit, Flow, FlowPath, Receiver, Recipients, provider_servers},
 };
 
 /// Returns the breaches that `new` has and `old` has not. A change must add none. It may keep one that
@@ -53,6 +54,7 @@ pub fn weakenings(old: &CompiledConfig, new: &CompiledConfig) -> Vec<String> {
             exactly(data)
         )
     }));
+    found.extend(at_recipients(old, new));
     let known = destinations(old);
     let added = &destinations(new) - &known;
     found
@@ -122,6 +124,29 @@ fn at_servers<'c>(
             && guarantees.iter().any(|one| one.covers(&flow.data) && !one.is_left_by(flow))
     };
     compiled.open_flows().filter(is_trusted).map(|flow| (&flow.receiver, &flow.data)).collect()
+}
+
+/// Returns a sentence for each guaranteed claim that a service, a client or an address of a route newly gets.
+///
+/// An excepted value may go anywhere, so only its first recipient counts: each further rule could narrow the
+/// claim down. One that leaves by a flow has its sentence there.
+fn at_recipients(old: &CompiledConfig, new: &CompiledConfig) -> Vec<String> {
+    let guarantees = &old.guarantees;
+    let is_covered = |data: &&Data| guarantees.iter().any(|one| one.covers(data));
+    let is_kept = |data: &Data| guarantees.iter().any(|one| one.covers(data) && !one.excepts(data));
+    let [before, after] = [old, new].map(Recipients::new);
+    let given =
+        after.beyond(&before, |_, data| is_kept(data)).into_iter().map(|(recipient, data)| {
+            format!("{recipient} newly gets {}, and no file says where it runs", exactly(data))
+        });
+    let left = guarantees.iter().flat_map(|guarantee| leaving(guarantee, new));
+    let known: BTreeSet<&Data> = before.data().filter(is_covered).chain(left).collect();
+    let excepted = after.data().filter(is_covered).filter(|data| !is_kept(data));
+    let excepted: BTreeSet<&Data> = excepted.filter(|data| !known.contains(data)).collect();
+    let excepted = excepted.into_iter().map(|data| {
+        format!("services and clients can newly get {}, wherever they run", exactly(data))
+    });
+    given.chain(excepted).collect()
 }
 
 /// Describes data so that another rule gives other words.

@@ -248,6 +248,30 @@ async fn a_rollback_to_an_earlier_destination_needs_the_consent_that_its_refusal
 }
 
 #[tokio::test]
+async fn a_rollback_brings_a_service_with_a_guaranteed_claim_back_only_with_consent() {
+    let region = Region::new().await;
+    let strict = guarded()
+        + "[[claim]]\nfrom = '/email'\nclass = 'contact'\naction = 'keep'\n\
+           [[never]]\nclaims = ['/email']\noutside = ['EU']\n";
+    let reading = strict.clone() + &service("mail") + "claims = ['email']\n";
+    let machine = region.start(&reading).await;
+    let operator = socket();
+    let back_to = |number| forced(Source::Revision(Some(number)));
+    machine.apply(&operator, &(reading.clone() + &service("mistake"))).await.unwrap();
+    assert_eq!(machine.send(&operator, back_to(1)).await.unwrap().revision, 3);
+
+    machine.send(&operator, forced(region.files(&strict))).await.unwrap();
+    let message = refusal(&machine, &operator, forced(region.files(&reading))).await;
+    assert!(message.contains("`https://api.example/mail` newly gets `/email`"), "{message}");
+    let message = refusal(&machine, &operator, back_to(1)).await;
+    assert!(message.contains("`exequatur config weaken --rollback 1 --reason TEXT`"), "{message}");
+
+    let plan = machine.plan(Source::Revision(Some(1))).await.unwrap();
+    weaken(&region, &machine, &operator, 4, plan.weakens).await.unwrap();
+    assert_eq!(machine.send(&operator, back_to(1)).await.unwrap().revision, 5);
+}
+
+#[tokio::test]
 async fn a_restored_database_loses_no_guarantee_that_the_machine_knows() {
     let region = Region::new().await;
     let machine = region.start(&unguarded()).await;
