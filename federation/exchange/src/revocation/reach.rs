@@ -23,7 +23,10 @@ pub fn homes(policy: &RegionPolicy, named: &RevocationTarget<'_>) -> BTreeSet<Re
     if party.service {
         match &home.services {
             ServicesHome::Here => policy.issuing_regions().map(|(home, _)| home.clone()).collect(),
-            ServicesHome::Region(region) => BTreeSet::from([region.clone()]),
+            ServicesHome::Region(region) => {
+                let by_claim = home.people.claims().iter().flat_map(|claim| claim.map.values());
+                by_claim.chain([region]).cloned().collect()
+            }
             ServicesHome::Refuse => BTreeSet::new(),
         }
     } else {
@@ -44,7 +47,7 @@ pub fn lacked_claim<'p>(
 }
 
 /// Returns whether a login from before a cut-off may get tokens again. Only `auth_time`
-/// distinguishes a renewed token from one of a new login, because the cut-off of a person names no
+/// distinguishes a renewed token from one of a new login, if the region has not seen its
 /// session. Only `required_claims` guarantees it: earlier tokens prove nothing about the next one.
 /// A service gets new tokens with its own credentials.
 #[must_use]

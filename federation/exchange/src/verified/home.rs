@@ -39,6 +39,8 @@ pub(crate) fn is_token_of_service(
 
 /// Refuses users of other regions, and names the issuer of their home region. Refuses tokens that do
 /// not meet the requirements of their provider.
+///
+/// A service that has the home claim follows it: a customer's batch job handles that customer's data.
 pub(super) fn at_home(
     policy: &RegionPolicy,
     provider: &Provider,
@@ -46,14 +48,19 @@ pub(super) fn at_home(
     service: bool,
 ) -> Result<(), Refusal> {
     let home: &RegionId = match (service, &provider.home.services, &provider.home.people) {
-        (true, ServicesHome::Here, _) => &policy.region,
+        (true, ServicesHome::Here, people) => {
+            home_by_claims(claims, people.claims(), Some(&policy.region))?
+        }
+        (true, ServicesHome::Region(region), people) => {
+            home_by_claims(claims, people.claims(), Some(region))?
+        }
         (true, ServicesHome::Refuse, _) => {
             let text = format!("`services` in `home_region` of `{}` is \"refuse\"", provider.name);
             let markers = provider.profile.service.iter().filter(|m| m.holds(claims.members()));
             let members = markers.filter_map(Marker::member).map(Pointer::as_str);
             return Err(refusal::SERVICE_NOT_ALLOWED.because(RefusalCause::from(text).at(members)));
         }
-        (true, ServicesHome::Region(region), _) | (false, _, UserHome::Fixed(region)) => region,
+        (false, _, UserHome::Fixed(region)) => region,
         (false, _, UserHome::Claim { claims: chain, missing }) => {
             home_by_claims(claims, chain, missing.as_ref())?
         }

@@ -33,6 +33,27 @@ fn region_file_sets_the_home_of_services() {
 }
 
 #[test]
+fn a_service_that_has_the_home_claim_follows_it() {
+    let of = |home: Value| with(&batch(), &json!({ "home_region": home }));
+    let fixed = |region: &str| {
+        let text = REGION.replacen("services = \"here\"", &format!("services = \"{region}\""), 1);
+        World::from_files(&text, FEDERATION)
+    };
+    for world in [World::new(), fixed("eu-central"), fixed("us-east")] {
+        assert_eq!(world.ask(&of(json!("eu"))).refusal(), "");
+        let refusal = world.ask(&of(json!({"us": {}}))).decide().unwrap_err();
+        assert_eq!(refusal.hint, Some(Hint::HomeIssuer(US_ISSUER.to_owned())));
+        for unknown in [json!("moon"), json!(["eu", "us"]), json!(7)] {
+            assert_eq!(world.ask(&of(unknown)).refusal(), "home_region_unknown");
+        }
+    }
+    assert_eq!(fixed("refuse").ask(&of(json!("eu"))).refusal(), "service_not_allowed");
+    assert_eq!(World::new().ask(&ada()).actor(&of(json!("us"))).refusal(), "home_region_elsewhere");
+    let abroad = with(&batch(), &json!({"site": {"country": "US"}}));
+    assert_eq!(by_country(true).ask(&abroad).refusal(), "home_region_elsewhere");
+}
+
+#[test]
 fn services_and_people_have_separate_namespaces() {
     let world = World::new();
     let token = world.ask(&batch()).payload();

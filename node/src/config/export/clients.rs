@@ -42,14 +42,18 @@ fn home_region(provider: &Provider) -> Value {
         UserHome::Nowhere => json!({ "from": "/sub", "map": {} }),
         UserHome::Claim { claims, missing } => by_claims(claims, missing.as_ref()),
     };
-    // Under the other settings, all regions give a service the same answer.
+    // Under the other settings, all regions give a service without the home claim the same answer.
     if let ServicesHome::Region(region) = &provider.home.services
         && let Some(members) = rule.as_object_mut()
     {
         let any =
             |marks: &[Marker]| json!({ "any": marks.iter().map(requirement).collect::<Value>() });
         // A token with a mark of a person must not leave that person's home region.
-        let all = [any(&provider.profile.service), json!({ "not": any(&provider.profile.person) })];
+        let mut all =
+            vec![any(&provider.profile.service), json!({ "not": any(&provider.profile.person) })];
+        // A service with the home claim follows it, as a person does.
+        let claims = provider.home.people.claims().iter();
+        all.extend(claims.map(|claim| requirement(&Marker::Absent(claim.from.clone()))));
         let services = json!({ "fixed": region.as_str(), "when": { "all": all } });
         members.insert("services".to_owned(), services);
     }
@@ -130,6 +134,15 @@ mod tests {
             },
         });
         assert_eq!(federation(&compiled), expected);
+    }
+
+    #[test]
+    fn the_region_of_services_is_only_for_those_without_the_home_claim() {
+        let compiled = RegionFiles::example("us-east").compile();
+        let mut provider = compiled.policy.providers[GLOBAL].clone();
+        provider.home.services = ServicesHome::Region(RegionId::new("us-east").unwrap());
+        let rule = home_region(&provider);
+        assert_eq!(rule["services"]["when"]["all"][2], json!({ "not": { "at": "/home_region" } }));
     }
 
     #[test]
