@@ -48,6 +48,9 @@ pub struct Provider {
     pub profile: Profile,
     /// Requirements on the claims of the provider's tokens. A token must meet all of them.
     pub required_claims: Vec<Marker>,
+    /// True if strangers can create services at the provider that meet `required_claims`. Such a service
+    /// chooses the audience of its tokens, so only its own name counts.
+    pub has_foreign_services: bool,
     /// What a token must say to authenticate a client.
     pub client_assertion: AssertionRules,
     /// The `aud` values for this federation. A token must contain one of them.
@@ -215,6 +218,8 @@ pub struct Profile {
     pub person_proof: Vec<Marker>,
     /// The location of a claim that must equal the tenant.
     pub tenant: Option<Pointer>,
+    /// The locations at which the product writes every GUID in lower case.
+    pub lowercase_guids: Vec<Pointer>,
 }
 
 /// The reason why the claims of a token do not show whether its subject is a person or a service.
@@ -446,7 +451,7 @@ impl fmt::Display for Marker {
 pub struct HomeRegion {
     /// The home region of users.
     pub people: UserHome,
-    /// The home region of services.
+    /// The home region of services whose tokens lack the claims of `people`.
     pub services: ServicesHome,
 }
 
@@ -477,6 +482,15 @@ pub struct HomeClaim {
 }
 
 impl UserHome {
+    /// Returns the claims that name home regions, in the order in which they count.
+    #[must_use]
+    pub fn claims(&self) -> &[HomeClaim] {
+        match self {
+            Self::Claim { claims, .. } => claims,
+            Self::Fixed(_) | Self::Nowhere => &[],
+        }
+    }
+
     /// Returns the first claim, if `region` takes users who lack it. They move when they get a value of
     /// another region.
     #[must_use]

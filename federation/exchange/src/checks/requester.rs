@@ -8,8 +8,11 @@ use exequatur_core::{
 use exequatur_policy::{claims::Pointer, client::BoundSubject};
 
 use crate::{
-    authenticate::AuthenticatedClient, cause, checks::TokenTarget, context::IssueContext,
-    verified::AdmittedToken,
+    authenticate::AuthenticatedClient,
+    cause,
+    checks::TokenTarget,
+    context::IssueContext,
+    verified::{AdmittedToken, Party},
 };
 
 /// The cause for a token that is bound to a key which the request does not prove.
@@ -49,9 +52,13 @@ pub(crate) fn check(
     client: &AuthenticatedClient<'_>,
     admitted: &AdmittedToken<'_>,
 ) -> Result<(), Refusal> {
-    let Some(names) = client.client().provider_ids.at(&admitted.provider.name) else {
-        return Ok(());
-    };
+    let names = client.client().provider_ids.at(&admitted.provider.name);
+    if let (true, Party::Service(service)) =
+        (admitted.provider.has_foreign_services, &admitted.party)
+    {
+        return check_listed(client, admitted, names.is_some_and(|names| names.contains(service)));
+    }
+    let Some(names) = names else { return Ok(()) };
     let is_ours = |value: &str| names.iter().any(|name| name == value);
     let shared = admitted.kind == TokenType::IdToken && admitted.audience().nth(1).is_some();
     if admitted.authorized_party().is_some_and(is_ours)
@@ -64,6 +71,25 @@ pub(crate) fn check(
         format!("the provider knows `{id}` as {} (`provider_ids`)", cause::format_names(names));
     let profile = &admitted.provider.profile;
     let members = profile.audience.iter().chain(&profile.client).map(Pointer::as_str);
+    Err(refusal::REQUESTER_NOT_ALLOWED.because(RefusalCause::from(text).at(members)))
+}
+
+/// Refuses a service that the client does not list by its name. Its audience proves nothing at an issuer
+/// where a stranger can create a service, and ask for any audience.
+fn check_listed(
+    client: &AuthenticatedClient<'_>,
+    admitted: &AdmittedToken<'_>,
+    is_listed: bool,
+) -> Result<(), Refusal> {
+    if is_listed {
+        return Ok(());
+    }
+    let text = format!(
+        "everybody can create a service at `{}`, so `provider_ids` of `{}` must list the service itself",
+        admitted.provider.name,
+        client.client().id
+    );
+    let members = admitted.provider.profile.service_name().iter().map(Pointer::as_str);
     Err(refusal::REQUESTER_NOT_ALLOWED.because(RefusalCause::from(text).at(members)))
 }
 

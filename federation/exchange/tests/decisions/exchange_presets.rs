@@ -90,6 +90,25 @@ fn fixtures_are_accepted_only_as_their_own_type() {
     }
 }
 
+/// Everybody can create a service account at Google, and choose the audience of its tokens.
+#[test]
+fn a_service_of_an_issuer_for_everybody_counts_only_if_the_client_lists_it() {
+    let key = Key::rsa();
+    let (_, _, text) = EXAMPLES.iter().find(|f| (f.0, f.1) == ("google", "id_service")).unwrap();
+    let fixture: Value = serde_json::from_str(text).unwrap();
+    for (listed, refusal) in [
+        (fixture["claims"]["azp"].clone(), ""),
+        (fixture["claims"]["aud"].clone(), "requester_not_allowed"),
+        (json!("*"), "requester_not_allowed"),
+    ] {
+        let mut named = fixture.clone();
+        named["expected"]["client"] = listed;
+        let world = world_of("google", &named, &key);
+        let ask = world.ask_with(&signed(&fixture, &key));
+        assert_eq!(ask.with_token_type(TokenType::IdToken.urn()).refusal(), refusal);
+    }
+}
+
 fn check_subject(world: &World, fixture: &Value, payload: &Value, name: &str) {
     let expected = &fixture["expected"];
     let sub = payload["sub"].as_str().unwrap();

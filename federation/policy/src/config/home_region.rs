@@ -11,6 +11,7 @@ use super::{
     diagnostic::Report,
     federation::Federation,
     key::{At, Key, List, Required},
+    schema::Mark,
 };
 use crate::{
     claims::Pointer,
@@ -36,20 +37,11 @@ const EDITABLE: [&str; 14] = [
     "website",
     "zoneinfo",
 ];
-/// Claims whose values a request to the provider selects. Keycloak takes the organization from the
-/// scope, and Auth0 from a parameter.
-const SELECTABLE: [&str; 10] = [
-    "acr",
-    "aud",
-    "azp",
-    "client_id",
-    "nonce",
-    "org_id",
-    "org_name",
-    "organization",
-    "scope",
-    "scp",
-];
+/// Claims whose values a request to the provider selects.
+const SELECTABLE: [&str; 7] = ["acr", "aud", "azp", "client_id", "nonce", "scope", "scp"];
+/// Claims with an organization. A request selects one of those that administrators have given the user, or
+/// none. Keycloak takes it from the scope, and Auth0 from a parameter.
+const MEMBERSHIPS: [&str; 3] = ["org_id", "org_name", "organization"];
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct HomeTable {
@@ -70,10 +62,15 @@ pub(super) struct HomeTable {
     /// later moves there, with another `sub` and without blocks.
     #[schemars(extend("default" = "refuse"))]
     pub(super) missing: Key<Missing>,
-    /// Home region of services: "here" (the region that receives the request), a region's name, or
-    /// "refuse".
+    /// Home region of services without these claims: "here" (the region that receives the request), or a
+    /// region's name. A service that has one of the claims follows it. "refuse" refuses all services.
     #[schemars(extend("default" = "refuse"))]
     pub(super) services: Key<String>,
+    /// Those of these claims with which no user can reach a second region, although their names suggest it:
+    /// a `/locale` that only administrators edit, or an `/organization` that no request can leave out, if all
+    /// organizations of a user are in one region. None by default.
+    #[schemars(transform = Mark::NotInCopy)]
+    pub(super) users_cannot_choose: Key<List<Pointer>>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -100,6 +97,9 @@ pub(super) fn users(
 ) -> Option<Users> {
     let values = table.values.strings();
     let missing = table.missing.get() == Some(&Missing::Here);
+    if table.users_cannot_choose.is_set {
+        report.needs_level_2(&table.users_cannot_choose.location);
+    }
     if !table.from.is_set {
         if !values.is_empty() || missing {
             let hint = "write { from = \"/claim\", values = [\"value\"] }".to_owned();
@@ -120,7 +120,10 @@ pub(super) fn users(
     let mut earlier: Vec<&Pointer> = Vec::new();
     let mut chain = Vec::new();
     for (from, values) in once((table.from.at()?, values)).chain(further) {
-        warn_of_chosen_home(from, report);
+        if !table.users_cannot_choose.values().contains(&from.value) {
+            let has_fallback = missing || chain.len() < table.otherwise.items().len();
+            check_choice(from, has_fallback, report);
+        }
         check_reached(from, &earlier, report);
         earlier.push(&from.value);
         let from = from.value.as_str().to_owned();
@@ -139,23 +142,51 @@ fn check_reached(from: &At<Pointer>, earlier: &[&Pointer], report: &mut Report<'
     }
 }
 
-/// Warns of a claim with which users could move to a region where their blocks do not apply.
-fn warn_of_chosen_home(At { value: from, location }: &At<Pointer>, report: &mut Report<'_>) {
-    let claim = from.members().first().map_or("", String::as_str);
-    let (danger, hint) = if EDITABLE.contains(&claim) {
-        ("users can usually edit", "use a claim that only administrators can change")
+/// Reports a claim with which users could move to a region where their blocks do not apply. With
+/// `has_fallback`, users without the claim have a home too.
+fn check_choice(from: &At<Pointer>, has_fallback: bool, report: &mut Report<'_>) {
+    let At { value: from, location } = from;
+    // Auth0 puts a URL before the name.
+    let claim = from.members().first().and_then(|name| name.rsplit('/').next()).unwrap_or_default();
+    let describe = |danger: &str, remedy: &str| {
+        let message =
+            format!("{danger} `{from}`, and so choose the home region, with its rules and blocks");
+        let hint = format!(
+            "{remedy}. If your provider prevents that choice, write users_cannot_choose = [{:?}] in \
+             `home_region`",
+            from.as_str()
+        );
+        (message, Some(hint))
+    };
+    let remedy = "use a claim that only administrators can change";
+    let (message, hint) = if EDITABLE.contains(&claim) {
+        describe("users can usually edit", remedy)
     } else if SELECTABLE.contains(&claim) {
-        (
-            "a request to the provider can select a value of",
-            "give no user values of two regions, or use an attribute of the user that only \
-             administrators can change",
+        describe("a request to the provider can select a value of", remedy)
+    } else if !MEMBERSHIPS.contains(&claim) {
+        return;
+    } else if has_fallback {
+        describe(
+            "a request to the provider can leave out",
+            "remove `missing`, and the claims in `otherwise` after this one",
         )
     } else {
-        return;
+        // Administrators have given such a user both regions, and every other user has no choice.
+        let (message, hint) = describe(
+            "a member of organizations in two regions can select a value of",
+            "keep all organizations of a user in one region",
+        );
+        return report.warning(location, message, hint);
     };
-    let message =
-        format!("{danger} `{from}`, and so choose the home region, with its rules and blocks");
-    report.warning(location, message, Some(hint.to_owned()));
+    report.objection(location, message, hint);
+}
+
+/// Returns whether this region has only users with listed values in some of `claims`.
+pub(super) fn lists_only(table: &HomeTable, claims: &[&str]) -> bool {
+    let further = table.otherwise.items().iter().map(|claim| claim.from.get());
+    let mut chain = once(table.from.get()).chain(further);
+    table.missing.get() != Some(&Missing::Here)
+        && chain.all(|from| from.is_some_and(|from| claims.contains(&from.as_str())))
 }
 
 /// Returns the home of an issuer's users. This region has those that both `own` and the document give

@@ -4,6 +4,7 @@
 //! The sources are the providers' token references. `testdata/presets` contains example tokens.
 
 mod guess;
+mod public;
 mod workloads;
 
 use std::collections::BTreeMap;
@@ -20,7 +21,10 @@ use crate::{
     user_api::UserFormat,
 };
 
-pub use guess::{owner_claim, preset_for_claims, preset_for_issuer, preset_for_token};
+pub use guess::{
+    account_claims, owner_claim, preset_for_claims, preset_for_issuer, preset_for_token,
+};
+pub(super) use public::limiting_claims;
 pub(super) use workloads::owner_claims;
 
 /// The default maximum lifetime of a token. It is Auth0's default lifetime, and the longest that
@@ -194,6 +198,7 @@ fn standard() -> Profile {
         person: personal(&["/sid", "/email"]),
         person_proof: standard_person_proof(&at(&["/client_id", "/azp"])),
         tenant: None,
+        lowercase_guids: Vec::new(),
     }
 }
 
@@ -266,6 +271,7 @@ fn keycloak() -> Profile {
         id_markers: equals("/typ", "ID"),
         client: at(&["/azp", "/client_id"]),
         session: at(&["/sid", "/session_state"]),
+        lowercase_guids: at(&["/sub", "/sid", "/session_state"]),
         service: [notes, ids.map(named).concat(), same("/sub", "/client_id"), own_grant].concat(),
         other_service: [other_name, other_id].concat(),
         person_proof: [present("/auth_time"), login_grant, logged_in, of_older_version].concat(),
@@ -294,6 +300,7 @@ fn entra() -> Profile {
         id_markers: absent(&["/azp", "/appid", "/scp"]),
         client: at(&["/azp", "/appid"]),
         subject: at(&["/oid"]),
+        lowercase_guids: at(&["/oid", "/sub", "/sid", "/azp", "/appid"]),
         scope: at(&["/scp"]),
         service: [equals("/idtyp", "app"), applications.collect()].concat(),
         person_proof: person.clone(),
@@ -361,6 +368,7 @@ fn vault() -> Preset {
         access_markers: any(service.clone()),
         id_markers: Vec::new(),
         client: Vec::new(),
+        lowercase_guids: at(&["/sub"]),
         service,
         person_proof: person.clone(),
         person,
@@ -421,6 +429,7 @@ fn cognito() -> Profile {
         audience: at(&["/aud", "/client_id"]),
         client: at(&["/client_id"]),
         session: at(&["/origin_jti"]),
+        lowercase_guids: at(&["/sub", "/origin_jti"]),
         service: same("/sub", "/client_id"),
         person_proof: person.clone(),
         person,

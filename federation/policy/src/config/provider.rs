@@ -14,6 +14,7 @@ use super::{
     profile::{self, ProfileTable},
     provider_keys::{Issuers, issuers},
     provider_table::{AcrTable, ProviderTable, ScopeSource, Scopes},
+    public_issuer,
     settings::{KeyLocation, ProviderFetch, ProviderIntrospection},
     transmitter, uri, user_api, workload,
 };
@@ -50,6 +51,9 @@ pub(super) fn compile(
     let issuers = issuers(table, report);
     let introspection = introspection(table, report);
     let template = template?;
+    if table.accept.is_set {
+        report.needs_level_2(&table.accept.location);
+    }
     transmitter::check(table, &template.profile, report);
     let subject = table.profile.get().map(|profile| &profile.subject);
     for at in subject.into_iter().flat_map(|subject| subject.items()) {
@@ -63,6 +67,10 @@ pub(super) fn compile(
         let issuer = all.next()?;
         let aliases = all.collect();
         let mut of_tenant = Provider { issuer, aliases, tenant, ..template.clone() };
+        of_tenant.has_foreign_services = public_issuer::has_foreign_services(table, &of_tenant);
+        if compiled.users.is_some() {
+            public_issuer::check_users(table, &of_tenant, report);
+        }
         if let Some((transmitter, fetch)) = transmitter::compile(table, &of_tenant, report) {
             compiled.fetches.extend(fetch.map(|fetch| (transmitter.key_set.clone(), fetch)));
             of_tenant.transmitter = Some(transmitter);
@@ -172,6 +180,7 @@ fn template(
         algorithms: if listed.is_empty() { preset.algorithms } else { listed },
         profile,
         required_claims: workload::required_claims(table, preset.required_claims, report),
+        has_foreign_services: false,
         client_assertion: workload::assertion_rules(table, federation, report)?,
         audience,
         logout_audience: table.logout_audience.strings(),

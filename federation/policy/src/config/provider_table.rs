@@ -51,8 +51,15 @@ pub(super) struct ProviderTable {
     /// workloads, whose tokens have no scopes, the default is "policy".
     pub(super) scopes: Key<Scopes>,
     /// Requirements on the claims of its tokens. All must be met, otherwise the token is refused.
-    /// Required for platforms that give tokens to everybody's jobs, to name the owner of the jobs.
+    /// Required for issuers that serve everybody, such as GitHub and Google, to name the owner of the
+    /// jobs or the domain of the users.
     pub(super) required_claims: Key<List<MarkerTable>>,
+    /// Risks that are meant, and would otherwise be errors. "every-account": everybody who opens an account
+    /// at an issuer such as Google is a user. "every-job": the issuer signs only for your own jobs, and a
+    /// client may be open to all of them. "shared-audience": whoever receives a service's token for
+    /// `audience` can authenticate with it as that service's client. None by default.
+    #[schemars(transform = Mark::NotInCopy)]
+    pub(super) accept: Key<List<Risk>>,
     /// Audience and age of its tokens that authenticate clients (`auth.provider`).
     #[schemars(extend("default" = {}))]
     pub(super) client_assertion: Key<AssertionTable>,
@@ -108,6 +115,14 @@ pub(super) struct ProviderTable {
     /// Locations of data in the provider's tokens, where they differ from the preset.
     #[schemars(extend("default" = {}))]
     pub(super) profile: Key<ProfileTable>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Risk {
+    EveryAccount,
+    EveryJob,
+    SharedAudience,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -167,6 +182,10 @@ pub(super) struct AssertionTable {
 }
 
 impl ProviderTable {
+    pub(super) fn accepts(&self, risk: Risk) -> bool {
+        self.accept.values().contains(&risk)
+    }
+
     /// Returns whether anything is verified with the provider's keys.
     pub(super) fn needs_keys(&self) -> bool {
         !self.introspection.is_set

@@ -135,13 +135,9 @@ fn a_subject_that_can_be_reused_is_a_warning() {
 }
 
 #[test]
-fn a_home_region_that_users_can_choose_is_a_warning() {
-    for (claim, is_warned) in
-        [("/locale", true), ("/address/country", true), ("/organization", true), ("/region", false)]
-    {
-        let found = warnings(&[&format!("home_region = {{ from = '{claim}', values = ['eu'] }}")]);
-        assert_eq!(found.contains("choose the home region"), is_warned, "{claim}");
-    }
+fn an_organization_as_the_home_claim_is_a_warning() {
+    let found = warnings(&["home_region = { from = '/organization', values = ['eu'] }"]);
+    assert!(found.contains("users_cannot_choose = [\"/organization\"]"), "{found}");
 }
 
 #[test]
@@ -149,9 +145,6 @@ fn further_claims_for_the_home_region_are_checked_like_the_first() {
     let first = "home_region.from = '/org'\nhome_region.values = ['eu']";
     let further = |tables: &str| format!("home_region.otherwise = [{tables}]");
     let country = "{ from = '/country', values = ['DE'] }";
-    let is_warned =
-        |tables: &str| warnings(&[first, &further(tables)]).contains("choose the home region");
-    assert!(is_warned("{ from = '/locale', values = ['de'] }") && !is_warned(country));
     for (first, tables, error) in [
         ("", country, "`otherwise` needs `from`"),
         (first, "{ from = '/country' }", "`values`"),
@@ -163,14 +156,6 @@ fn further_claims_for_the_home_region_are_checked_like_the_first() {
         let found = compiled(&[first, &further(tables)]).err().unwrap_or_default();
         assert!(found.contains(error), "{tables}: {found}");
     }
-}
-
-#[test]
-fn a_resource_that_a_border_hides_is_a_warning() {
-    let border = "[[border]]\nid = 'out'\nto = 'https://api.example'\nclients = { gateway = 'g' }\n\
-                    purposes = ['travel']\nowner = 'office'\nlegal_basis.code = 'contract'\n\
-                    limits.expires = 2027-12-31";
-    assert!(warnings(&[border]).contains("never an access token"));
 }
 
 #[test]

@@ -10,16 +10,19 @@ use super::{
     diagnostic::{Location, Report},
     federation::Federation,
     key::{At, Key},
+    preset::Product,
     resource::ResourceTable,
     scalar::Name,
     tables::{Tables, known},
 };
 use crate::{
-    client::{Client, ClientId, Grant, ProviderIds},
+    claims::Pointer,
+    client::{ClientId, Grant, ProviderIds},
     conditions::Conditions,
     naming::meant,
     region_policy::FOREIGN_READERS_MAX,
-    residency::{ClaimAction, Destination},
+    residency::{ClaimAction, ClaimClass, ClaimRule, Destination},
+    trust::{Marker, ServicesHome},
 };
 
 /// Reports every broken or missing reference.
@@ -40,6 +43,8 @@ pub(super) fn check(
     let borders = tables.borders.iter().map(|(t, r)| (&t.id.location, r.id.as_str(), r.number()));
     check_numbers(borders, "suspended", report);
     check_clients(tables, report);
+    check_provider_ids(tables, report);
+    check_organizations(tables, report);
     check_borders(tables, report);
     check_ways(tables, report);
     check_inbound_borders(tables, report);
@@ -92,7 +97,7 @@ fn check_names(tables: &Tables<'_>, federation: &Federation, report: &mut Report
                     border.id
                 );
                 let hint = "give the resource another name, or remove one of the two".to_owned();
-                report.warning(&resource_table.id.location, message, Some(hint));
+                report.objection(&resource_table.id.location, message, Some(hint));
             }
         }
         if !ids.insert(border.id.as_str()) {
@@ -331,25 +336,76 @@ fn warn_of_idle_clients(tables: &Tables<'_>, report: &mut Report<'_>) {
     }
 }
 
-/// Warns about ids that are valid for several providers. Each provider assigns ids by itself, so
+/// Reports ids that are valid for several providers. Each provider assigns ids by itself, so
 /// another provider may have given the same id to another client.
-pub(super) fn warn_of_ambiguous_ids(tables: &Tables<'_>, report: &mut Report<'_>) {
-    let names = tables.providers.iter().filter_map(|(table, _)| table.name.text());
-    let names: Vec<String> = names.map(|name| name.value).collect();
+fn check_provider_ids(tables: &Tables<'_>, report: &mut Report<'_>) {
+    // No token of a provider is exchanged whose jobs only authenticate clients.
+    let exchanged = tables.providers.iter().filter_map(|(_, compiled)| {
+        let provider = compiled.providers.first()?;
+        let has_subjects =
+            compiled.users.is_some() || provider.home.services != ServicesHome::Refuse;
+        has_subjects.then_some(provider.name.as_str())
+    });
+    let names: Vec<&str> = exchanged.collect();
     let [first, _, ..] = names.as_slice() else { return };
-    // A client without targets of its own exchanges only tokens of this region.
-    let has_target = |client: &Client| !client.resources.is_empty() || !client.borders.is_empty();
-    let exchanging =
-        |client: &Client| client.grants.contains(&Grant::TokenExchange) && has_target(client);
-    for (table, client) in tables.clients.iter().filter(|(_, client)| exchanging(client)) {
-        let ProviderIds::Listed(ids) = &client.provider_ids else { continue };
-        let message = format!(
-            "`{}` may exchange tokens of every provider, if they name a client with one of its ids",
-            client.id
+    for (table, client) in &tables.clients {
+        // A client without targets of its own exchanges only tokens of this region.
+        let has_target = !client.resources.is_empty() || !client.borders.is_empty();
+        if !client.grants.contains(&Grant::TokenExchange) || !has_target {
+            continue;
+        }
+        let (ids, condition) = match &client.provider_ids {
+            ProviderIds::Any => (vec!["*".to_owned()], ""),
+            ProviderIds::Listed(ids) => {
+                (ids.clone(), ", if they name a client with one of its ids")
+            }
+            ProviderIds::ByProvider(_) => continue,
+        };
+        let message = format!("`{}` may exchange tokens of every provider{condition}", client.id);
+        let hint = format!(
+            "list the ids for each provider that it serves, of `{}`: provider_ids = {{ {first:?} = {ids:?} }}",
+            names.join("`, `")
         );
-        let ids: Vec<String> = ids.iter().map(|id| format!("\"{id}\"")).collect();
-        let ids = ids.join(", ");
-        let hint = format!("list the ids by provider: provider_ids = {{ {first} = [{ids}] }}");
-        report.warning(&table.provider_ids.location, message, Some(hint));
+        report.objection(&table.provider_ids.location, message, Some(hint));
+    }
+}
+
+/// Reports a target that gets rights from Auth0 without the organization in which they hold. Auth0 tells
+/// services to check `org_id` only if a token has it, so the rights would hold in every organization.
+fn check_organizations(tables: &Tables<'_>, report: &mut Report<'_>) {
+    let is_organization = |at: &Pointer| ["/org_id", "/org_name"].contains(&at.as_str());
+    let of_auth0 =
+        tables.providers.iter().filter(|(table, _)| table.preset.cloned() == Some(Product::Auth0));
+    for provider in of_auth0.filter_map(|(_, compiled)| compiled.providers.first()) {
+        let is_settled = |marker: &Marker| {
+            let is_single = matches!(marker, Marker::Absent(_))
+                || marker.texts().is_some_and(|values| values.len() == 1);
+            is_single && marker.member().is_some_and(is_organization)
+        };
+        if provider.required_claims.iter().any(is_settled) {
+            continue;
+        }
+        let rules =
+            || tables.rules.iter().map(|(_, rule)| rule).filter(|rule| rule.is_for(&provider.name));
+        let resources = tables.resources.iter().map(|(t, r)| (&t.claims.location, &r.claims));
+        let borders = tables.borders.iter().map(|(t, r)| (&t.claims.location, &r.claims));
+        for (location, claims) in resources.chain(borders) {
+            let gets =
+                |rule: &ClaimRule| rule.action != ClaimAction::Drop && claims.contains(&rule.to);
+            let mut limits = rules().filter(|rule| rule.from.iter().any(is_organization));
+            if limits.any(|rule| rule.action == ClaimAction::Drop || gets(rule)) {
+                continue;
+            }
+            if let Some(rights) = rules().find(|r| r.class == ClaimClass::Entitlement && gets(r)) {
+                let message = format!(
+                    "`{}` is released without the organization in which it holds, so a service would honour \
+                     it in every organization of `{}`",
+                    rights.to, provider.name
+                );
+                let hint = "keep `/org_id` with a `[[claim]]`, and list it here. If you use no organizations, \
+                            write required_claims = [{ at = \"/org_id\", present = false }] in the `[[provider]]`";
+                report.objection(location, message, Some(hint.to_owned()));
+            }
+        }
     }
 }

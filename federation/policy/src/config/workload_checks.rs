@@ -7,7 +7,7 @@ use super::{
     diagnostic::{Location, Report},
     key::At,
     preset::Product,
-    provider_table::ProviderTable,
+    provider_table::{ProviderTable, Risk},
     region_file::RegionFile,
     tables::Tables,
     workload::{check_owner, identifying_claim, values},
@@ -35,9 +35,9 @@ pub(super) fn check(root: &At<RegionFile>, tables: &Tables<'_>, report: &mut Rep
         if !names.contains(&workload.provider.as_str()) {
             let message = format!("`{}` is not a provider of this region", workload.provider);
             report.error(location, message, meant(&workload.provider, &names));
-        } else if let Some(objection) = provider.and_then(objection) {
+        } else if let Some(obstacle) = provider.and_then(obstacle) {
             let message = format!("tokens of `{}` cannot authenticate clients", workload.provider);
-            report.error(location, message, Some(objection.to_owned()));
+            report.error(location, message, Some(obstacle.to_owned()));
         } else if let Some(found) = found {
             check_selection(workload, found, location, report);
         }
@@ -45,14 +45,18 @@ pub(super) fn check(root: &At<RegionFile>, tables: &Tables<'_>, report: &mut Rep
             let mut accepted = provider.client_assertion.audience.iter().chain(issuer.as_deref());
             accepted.any(|audience| provider.audience.contains(audience))
         };
-        if provider.is_some_and(is_exchanged) {
+        if found.is_some_and(|(table, provider)| {
+            is_exchanged(provider) && !table.accepts(Risk::SharedAudience)
+        }) {
             let message = format!(
                 "a gateway that exchanges a token of `{}` could authenticate as `{}` with it",
                 workload.provider, client.id
             );
             let hint = "`audience` of the provider contains this region's \
-                        issuer, or one of `client_assertion.audience`: use another value there";
-            report.warning(location, message, Some(hint.to_owned()));
+                        issuer, or one of `client_assertion.audience`: use another value there. If all \
+                        who receive such a token may act as this client, write \
+                        accept = [\"shared-audience\"] in the `[[provider]]`";
+            report.objection(location, message, Some(hint.to_owned()));
         }
         let exact = match &workload.subject {
             WorkloadSubject::Exact(subject) => Some(subject.as_str()),
@@ -88,14 +92,6 @@ fn check_selection(
     if matches!(workload.subject, WorkloadSubject::Exact(_)) {
         return;
     }
-    if let WorkloadSubject::Prefix(prefix) = &workload.subject
-        && values(prefix)
-            .iter()
-            .all(|part| provider.issuer.split('/').any(|segment| segment == *part))
-    {
-        let message = format!("`{prefix}` only repeats the issuer, so it selects all of its jobs");
-        report.warning(location, message, Some("continue it with a project".to_owned()));
-    }
     let conditions = [&provider.required_claims[..], &workload.required_claims].concat();
     // The provider's own check has reported a missing owner.
     let is_checked = Product::needs_owner(table.preset.cloned(), &provider.issuer);
@@ -103,18 +99,33 @@ fn check_selection(
     let mut claims = conditions.iter().filter_map(identifying_claim);
     let names_id =
         claims.any(|at| ["id", "Id", "/sub", "/namespace"].iter().any(|end| at.ends_with(end)));
-    if workload.subject == WorkloadSubject::Any && !is_shared && !names_id {
-        let message = format!(
-            "no requirement names an id, so jobs of other users of `{}` may meet them all",
-            provider.issuer
-        );
-        let hint = "add a requirement with `equals` on the id of the owner or the project";
-        report.warning(location, message, Some(hint.to_owned()));
+    if is_shared || names_id || table.accepts(Risk::EveryJob) {
+        return;
     }
+    let is_of_issuer = |part: &&str| provider.issuer.split('/').any(|segment| segment == *part);
+    let (message, remedy) = match &workload.subject {
+        WorkloadSubject::Prefix(prefix) if values(prefix).iter().all(is_of_issuer) => (
+            format!("`{prefix}` only repeats the issuer, so it selects all of its jobs"),
+            "continue it with a project",
+        ),
+        WorkloadSubject::Any => (
+            format!(
+                "no requirement names an id, so jobs of other users of `{}` may meet them all",
+                provider.issuer
+            ),
+            "add a requirement with `equals` on the id of the owner or the project",
+        ),
+        WorkloadSubject::Exact(_) | WorkloadSubject::Prefix(_) => return,
+    };
+    let hint = format!(
+        "{remedy}. If the issuer signs only for your own jobs, and each may act as this client, write \
+         accept = [\"every-job\"] in the `[[provider]]`"
+    );
+    report.objection(location, message, Some(hint));
 }
 
 /// Returns the reason why tokens of a provider cannot authenticate clients.
-fn objection(provider: &Provider) -> Option<&'static str> {
+fn obstacle(provider: &Provider) -> Option<&'static str> {
     if provider.introspected {
         Some("the provider has `introspection`, but client assertions are checked by signature")
     } else if provider.tenant.is_some() {

@@ -206,6 +206,26 @@ impl Variation {
         if self.publisher {
             files = files.append(&PUBLISHER.replace("PROVIDERS", &providers));
         }
-        files.append(&self.tables.replace("PROVIDERS", &providers)).append(LEDGER)
+        let files = files.append(&self.tables.replace("PROVIDERS", &providers)).append(LEDGER);
+        with_ids_by_provider(files)
     }
+}
+
+/// Repeats each list of `provider_ids` for every provider, as `apply` demands. Tests add providers, so the
+/// fixture cannot name them.
+fn with_ids_by_provider(mut files: RegionFiles) -> RegionFiles {
+    let tables = files.region.split("[[provider]]").skip(1);
+    let names = tables.filter_map(|table| {
+        table.lines().find(|line| line.starts_with("name"))?.split(['"', '\'']).nth(1)
+    });
+    let names: Vec<&str> = names.collect();
+    let expanded = files.region.lines().map(|line| match line.strip_prefix("provider_ids = [") {
+        Some(ids) => {
+            let lists: Vec<String> = names.iter().map(|name| format!("{name} = [{ids}")).collect();
+            format!("provider_ids = {{ {} }}\n", lists.join(", "))
+        }
+        None => format!("{line}\n"),
+    });
+    files.region = expanded.collect();
+    files
 }

@@ -4,7 +4,7 @@
 use exequatur_verify::jose::from_base64url;
 use serde_json::{Map, Value};
 
-use super::workloads::owner_claims;
+use super::{public, workloads::owner_claims};
 
 /// Claims that only the tokens of one platform for jobs have.
 const OF_OTHER_PLATFORMS: [&str; 6] = [
@@ -104,4 +104,10 @@ pub fn preset_for_issuer(issuer: &str) -> Option<&'static str> {
 #[must_use]
 pub fn owner_claim(preset: &str, issuer: &str) -> Option<&'static str> {
     owner_claims(serde_json::from_value(preset.into()).ok(), issuer).first().copied()
+}
+
+/// Returns the claims that can select some accounts, the widest first, if everybody can open one at the issuer.
+#[must_use]
+pub fn account_claims(preset: Option<&str>, issuer: &str) -> &'static [&'static str] {
+    public::account_claims(preset.and_then(|name| serde_json::from_value(name.into()).ok()), issuer)
 }

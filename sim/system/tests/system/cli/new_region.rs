@@ -205,9 +205,11 @@ fn an_invite_or_a_request_that_does_not_fit_is_refused() {
         ("values = [\"us-east\"]", "values = [\"us-east\"], missing = \"here\"", "is missing"),
         ("[[provider]]", OWN_PROVIDER, "also has all users of https://own.example"),
     ] {
-        // With two providers, each claim rule must name one.
-        let of_global =
-            |text: String| text.replace("\n[[claim]]", "\n[[claim]]\nprovider = 'global'");
+        // With two providers, each claim rule and each list of ids must name one.
+        let of_global = |text: String| {
+            text.replace("\n[[claim]]", "\n[[claim]]\nprovider = 'global'")
+                .replace("provider_ids =", "provider_ids.global =")
+        };
         let refused = ask(&invited(&file, |text| of_global(text.replace(from, to))), &file);
         assert!(refused.failed(3).contains(why), "{}", refused.err);
     }
