@@ -240,9 +240,18 @@ impl AttributeType {
         if !self.is_set {
             return self.read_one(value);
         }
-        let items: Option<Vec<_>> =
-            elements(value).iter().map(|item| self.read_one(item)).collect();
-        items.map(RestrictedExpression::new_set)
+        let mut items = Vec::new();
+        for item in elements(value) {
+            // Only a rule with `members` releases an object. Its names mean the same as an array of them.
+            if let Some(object) = item.as_object() {
+                for name in object.keys() {
+                    items.push(self.read_one(&Value::from(name.as_str()))?);
+                }
+            } else {
+                items.push(self.read_one(item)?);
+            }
+        }
+        Some(RestrictedExpression::new_set(items))
     }
 
     fn read_one(self, value: &Value) -> Option<RestrictedExpression> {
