@@ -91,5 +91,6 @@ class Kubernetes(Component):
     def try_generator(self):
         """`config new --token`."""
         self.mount()
-        self.region.require_generated(self.token(), "--ca-file", "cluster.pem", "--bearer-token-file", "secrets/token")
+        files = ["--ca-file", "cluster.pem", "--bearer-token-file", "secrets/token"]
+        self.region.require_generated(self.token(), "--issuer", ISSUER, *files)
         return "works with `--ca-file` and `--bearer-token-file`"

@@ -74,7 +74,7 @@ class Vault(Component):
 
     def try_generator_with_identity_token(self):
         """`config new --token` with an identity token."""
-        self.region.require_generated(self.identity_token())
+        self.region.require_generated(self.identity_token(), "--issuer", ISSUER)
 
 
 def provider_lines(path):

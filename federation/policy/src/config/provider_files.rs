@@ -1,4 +1,4 @@
-//! Tells an invited region which files its providers need, and carries their CA certificates.
+//! Tells an invited region which files and accounts its providers need, and carries their CA certificates.
 //!
 //! The certificates are public, and add no trust: a signed invite already decides where a provider's
 //! keys come from.
@@ -14,6 +14,9 @@ use super::shared_rules::shared_rules;
 const CA_FILE: &str = "ca_file";
 /// The keys without which a region may get no keys from a provider.
 const KEYS: [&str; 3] = [CA_FILE, "jwks_file", "bearer_token_file"];
+/// The keys by which a region learns that a token or its user has ended. Each needs an account or a URL of
+/// that region at the provider, so an invite can only name them.
+const CHECKS: [&str; 4] = ["introspection", "logout_audience", "security_events", "user_api"];
 /// The size in bytes of rules and certificates together. It is half of an invite, which also has the
 /// federation document and the nodes.
 const RULES_BYTES_MAX: usize = 32 * 1024;
@@ -25,6 +28,8 @@ pub struct InvitedRules {
     pub text: String,
     /// The PEM texts that belong next to the region file, by file name. No name comes from the invite.
     pub authorities: BTreeMap<String, String>,
+    /// A sentence for each setting of the inviting region's providers that the operator must repeat.
+    pub left_out: Vec<String>,
 }
 
 /// Returns the files that the providers in the region file `region` name, for an invite with `rules`.
@@ -46,6 +51,12 @@ pub fn provider_files(
             room -= text.as_ref().map_or(0, String::len);
             named.push(ProviderFile { provider, key: key.to_owned(), certificates: text });
         }
+        let checks = CHECKS.into_iter().filter(|key| table.contains_key(key));
+        named.extend(checks.map(|key| ProviderFile {
+            provider,
+            key: key.to_owned(),
+            certificates: None,
+        }));
     }
     named
 }
@@ -57,9 +68,9 @@ pub fn invited_rules(rules: &str, files: &[ProviderFile]) -> InvitedRules {
     let shared = shared_rules(rules);
     let mut authorities = BTreeMap::new();
     let Some(mut tables) = shared.parse::<DocumentMut>().ok().filter(|_| !files.is_empty()) else {
-        return InvitedRules { text: shared, authorities };
+        return InvitedRules { text: shared, authorities, left_out: Vec::new() };
     };
-    let mut remarks = String::new();
+    let mut left_out = Vec::new();
     for ProviderFile { provider, key, certificates } in files {
         let provider = *provider as usize;
         let providers = tables.get_mut("provider").and_then(Item::as_array_of_tables_mut);
@@ -76,12 +87,18 @@ pub fn invited_rules(rules: &str, files: &[ProviderFile]) -> InvitedRules {
             }
             table.insert(CA_FILE, Item::Value(value));
         } else if KEYS.contains(&key.as_str()) {
-            remarks.push_str(&format!(
-                "# CHANGE: in the inviting region, provider {number} has `{key}`. Add your own if it needs one.\n\n"
+            left_out.push(format!(
+                "in the inviting region, provider {number} has `{key}`. Add your own if it needs one"
+            ));
+        } else if CHECKS.contains(&key.as_str()) {
+            left_out.push(format!(
+                "in the inviting region, provider {number} has `{key}`. Add your own, or this region accepts \
+                 tokens and logins that have ended at the provider"
             ));
         }
     }
-    InvitedRules { text: format!("{remarks}{tables}"), authorities }
+    let remarks = left_out.iter().flat_map(|remark| ["# CHANGE: ", remark.as_str(), ".\n\n"]);
+    InvitedRules { text: remarks.collect::<String>() + &tables.to_string(), authorities, left_out }
 }
 
 #[cfg(test)]
@@ -112,7 +129,7 @@ order = ['low']
         let rules = shared_rules(REGION);
         let sent = format!("{rules}{files:?}");
         assert!(!sent.contains("a secret") && !sent.contains("/etc/"), "{sent}");
-        let InvitedRules { text, authorities } = invited_rules(&rules, &files);
+        let InvitedRules { text, authorities, .. } = invited_rules(&rules, &files);
         assert!(text.contains("'private'\nca_file = \"provider-2-ca.pem\"\n"), "{text}");
         assert!(
             text.contains("CHANGE: in the inviting region, provider 2 has `bearer_token_file`")
@@ -123,7 +140,7 @@ order = ['low']
 
     #[test]
     fn certificates_that_do_not_fit_are_marked() {
-        let InvitedRules { text, authorities } =
+        let InvitedRules { text, authorities, .. } =
             invited_rules(REGION, &invite(&"x".repeat(RULES_BYTES_MAX)));
         assert!(text.contains("ca_file = \"provider-2-ca.pem\" # CHANGE"), "{text}");
         assert!(authorities.is_empty());
@@ -142,7 +159,11 @@ order = ['low']
         let found = invited_rules(REGION, &files);
         assert_eq!(
             found,
-            InvitedRules { text: shared_rules(REGION), authorities: BTreeMap::new() }
+            InvitedRules {
+                text: shared_rules(REGION),
+                authorities: BTreeMap::new(),
+                left_out: Vec::new()
+            }
         );
     }
 }

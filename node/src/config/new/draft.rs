@@ -13,11 +13,12 @@ use exequatur_core::{
 use exequatur_policy::{
     claims::Pointer,
     client::SecretHash,
-    config::{KeyLocation, owner_claim, preset_for_claims, secret_hash_text},
+    config::{KeyLocation, account_claims, owner_claim, preset_for_claims, secret_hash_text},
 };
 use exequatur_verify::jose::VerifiableAlgorithm;
 
 use super::{
+    organization::Organizations,
     provider::Provider,
     sample::Sample,
     shape::{RouteArgument, Shape},
@@ -164,8 +165,8 @@ url = "sqlite:{state}region.db"
                 .to_owned(),
             format!("issuer = {}", toml_text(issuer)),
             format!("audience = {}", self.audience()),
-            guessed("home_region = { services = \"here\" }", "services need tokens too. Otherwise, write \"refuse\""),
         ];
+        lines.extend(self.subject_settings());
         lines.push(match preset {
             Some(preset) => {
                 let claims =
@@ -229,6 +230,35 @@ url = "sqlite:{state}region.db"
         }
         lines.extend(profile);
         lines.join("\n") + "\n"
+    }
+
+    /// Returns the claim that selects the accepted accounts, and its value in the token, if everybody can
+    /// open an account at the provider.
+    pub(super) fn accounts(&self) -> Option<(&'static str, Option<&str>)> {
+        let claims = account_claims(self.provider.preset, &self.provider.issuer);
+        let widest = claims.first().filter(|_| self.token_use != TokenUse::ClientAssertion)?;
+        let found = claims.iter().find_map(|at| {
+            let value = Pointer::new(at).ok()?.select(self.sample?.token.payload())?;
+            Some((*at, Some(value.as_str()?)))
+        });
+        found.or(Some((*widest, None)))
+    }
+
+    /// Returns the lines that say whose tokens the region exchanges.
+    fn subject_settings(&self) -> Vec<String> {
+        let services = guessed(
+            "home_region = { services = \"here\" }",
+            "services need tokens too. Otherwise, write \"refuse\"",
+        );
+        let Some((at, value)) = self.accounts() else { return vec![services] };
+        let mark = if value.is_none() { " # CHANGE" } else { "" };
+        let required = format!(
+            "# Everybody can open an account at this provider, so list those that you mean.\n\
+             required_claims = [{{ at = \"{at}\", one_of = [{}] }}]{mark}",
+            toml_text(value.unwrap_or("example.com"))
+        );
+        // Only a list of single accounts can have a service.
+        std::iter::once(required).chain((at == "/sub").then_some(services)).collect()
     }
 
     /// Returns the lifetime of the token in hours, if it is longer than the default allows.
@@ -386,6 +416,11 @@ url = "sqlite:{state}region.db"
             Some("entra") => "/roles",
             _ => "/groups",
         };
+        let organizations = Organizations::find(self.provider.preset, self.sample).rules();
+        let organizations: String = organizations
+            .split_inclusive('\n')
+            .flat_map(|line| [if line == "\n" { "" } else { "# " }, line])
+            .collect();
         format!(
             r#"
 # Claim rules. Each table releases one claim. A claim without a table is dropped.
@@ -402,7 +437,7 @@ url = "sqlite:{state}region.db"
 # class  = "entitlement"
 # action = {{ map = {{ reader = "reader" }} }}
 # to     = "roles"
-"#
+{organizations}"#
         )
     }
 
@@ -444,7 +479,7 @@ url = "sqlite:{state}region.db"
             let client = self
                 .sample
                 .and_then(|sample| sample.client().map(|(_, id)| id).or_else(|| sample.audience()));
-            return gateway_part("gateway", &self.secret, client);
+            return gateway_part("gateway", &self.secret, client, None);
         }
         let (selection, mark) = self.job_selection();
         format!(
@@ -487,16 +522,23 @@ pub(super) fn plain_address(issuer: &str) -> SocketAddr {
     authority.and_then(|authority| authority.parse().ok()).unwrap_or(LOOPBACK)
 }
 
-/// Returns an example of a service and of a client with a secret.
-pub(super) fn gateway_part(id: &str, secret: &SecretHash, id_at_provider: Option<&str>) -> String {
+/// Returns an example of a service and of a client with a secret. `provider` is that of the client, if the
+/// file has several.
+pub(super) fn gateway_part(
+    id: &str,
+    secret: &SecretHash,
+    id_at_provider: Option<&str>,
+    provider: Option<&str>,
+) -> String {
     let id = toml_text(id);
     let hash = secret_hash_text(secret);
-    let provider_ids = match id_at_provider {
-        Some(found) => format!("[{}]", toml_text(found)),
-        None => {
-            "[\"gateway\"]                       # CHANGE: its client id at the provider".to_owned()
-        }
-    };
+    let mut provider_ids = format!("[{}]", toml_text(id_at_provider.unwrap_or("gateway")));
+    if let Some(provider) = provider {
+        provider_ids = format!("{{ {} = {provider_ids} }}", toml_text(provider));
+    }
+    if id_at_provider.is_none() {
+        provider_ids = format!("{provider_ids:<33} # CHANGE: its client id at the provider");
+    }
     format!(
         r#"
 # A service that accepts this region's tokens. It gets only the claims that are listed here.

@@ -10,7 +10,7 @@ use std::{
 
 use exequatur_consensus::identity::read_document;
 use exequatur_ledger::membership::{NewRegion, RegionInvitation, RegionInvite, fingerprint};
-use exequatur_membership::LoadedConfig;
+use exequatur_membership::{LoadedConfig, read_text};
 use exequatur_platform::{entropy::draw, net::loopback::free_port};
 use exequatur_policy::{
     client::SecretHash,
@@ -19,12 +19,14 @@ use exequatur_policy::{
 };
 use exequatur_providers::TrustRoots;
 use serde::Serialize;
+use toml_edit::{DocumentMut, Item};
 
 use super::{
     GATEWAY_SECRET, New, SYSTEM_STATE,
     draft::{gateway_part, plain_address, toml_text},
-    like::Services,
-    write_new, write_secret,
+    like::{self, Services},
+    shape::RouteArgument,
+    word, write_new, write_secret,
 };
 use crate::{
     CliError, Exit, Output,
@@ -47,6 +49,8 @@ pub(crate) struct InvitedFile {
     /// A tiebreaker has no client.
     #[serde(flatten)]
     client: Option<FirstClient>,
+    /// The settings of the other region that the file lacks.
+    not_copied: Vec<String>,
     /// The region that has written the invite, and its fingerprint.
     host: String,
     host_fingerprint: String,
@@ -71,8 +75,7 @@ enum FirstClient {
 impl New {
     /// Writes the file of an invited region.
     pub(super) fn join(&self, invite: &Path, output: &mut Output<'_>) -> Result<(), CliError> {
-        let like =
-            self.like.as_deref().map(|file| Services::read(file, &self.route)).transpose()?;
+        let like = self.like.as_deref().map(|file| (file, self.route.as_slice()));
         let path = self.directory().join(HERE);
         let written = InvitedFile::write_with(&open_invite(invite)?, &path, self.system, like)?;
         output.result(&written, |out| {
@@ -83,7 +86,7 @@ impl New {
             writeln!(
                 out,
                 "next: check the file, and run `exequatur init --invite {}` with it",
-                invite.display()
+                word(invite)
             )
         })
     }
@@ -95,12 +98,12 @@ impl InvitedFile {
         Self::write_with(invite, path, false, None)
     }
 
-    /// `system` is true for the installed service. `like` replaces the examples.
+    /// `system` is true for the installed service. The file of `like`, with its routes, replaces the examples.
     fn write_with(
         invite: &RegionInvite,
         path: &Path,
         system: bool,
-        like: Option<Services>,
+        like: Option<(&Path, &[RouteArgument])>,
     ) -> Result<Self, CliError> {
         let seams = system_seams();
         let invitation = &invite.invitation;
@@ -112,7 +115,7 @@ impl InvitedFile {
             CliError::new(Exit::Local, text)
         })?;
         let state = if system { SYSTEM_STATE } else { "" };
-        let InvitedRules { text: rules, authorities } =
+        let InvitedRules { text: rules, authorities, left_out: mut not_copied } =
             invited_rules(&invitation.rules, &invitation.provider_files);
         let secret = new_secret(seams.entropy.as_ref())?;
         let (text, client) = if invitation.region.is_tiebreaker() {
@@ -127,9 +130,13 @@ impl InvitedFile {
         } else {
             let hash = SecretHash::compute(draw(seams.entropy.as_ref())?, &secret);
             let client = gateway_id(&invitation.region.name);
+            let like = like.map(|(file, routes)| Services::read(file, routes, invitation));
+            let like = like.transpose()?;
             let algorithm = like.as_ref().and_then(|like| like.algorithm.as_deref());
             let start = region_text(invitation, &rules, state, algorithm);
             if let Some(mut like) = like {
+                not_copied.insert(0, like.left_out.join(", "));
+                not_copied.retain(|text| !text.is_empty());
                 let gateway = FirstClient::Gateway {
                     client: client.clone(),
                     client_secret_file: parent(path).join(GATEWAY_SECRET),
@@ -138,13 +145,15 @@ impl InvitedFile {
                 };
                 (start + &like.into_text(&client, &hash), Some(gateway))
             } else {
-                let text = start + &gateway_part(&client, &hash, None);
+                let text = start
+                    + &gateway_part(&client, &hash, None, first_of_several(&rules).as_deref());
                 (text, Some(FirstClient::Example { client, client_secret: secret.to_string() }))
             }
         };
         let region = SourceFile { name: path.display().to_string(), text: text.clone() };
         compile(Files::new(path.to_owned()).sources(region, None)).map_err(|error| {
-            CliError::new(Exit::Local, format_args!("no file was written: {error}"))
+            let step = like.map_or("", |_| like::NEXT_STEP);
+            CliError::new(Exit::Local, format_args!("no file was written: {error}{step}"))
         })?;
         let unwritten = |error: io::Error| CliError::unwritten(path, error);
         if path.exists() {
@@ -161,6 +170,7 @@ impl InvitedFile {
             path: path.to_owned(),
             authorities,
             client,
+            not_copied,
             host: host.to_string(),
             host_fingerprint: fingerprint(&invitation.identity),
         })
@@ -171,6 +181,11 @@ impl InvitedFile {
         for file in &self.authorities {
             writeln!(out, "wrote {}, the CA certificates of a provider", file.display())?;
         }
+        self.write_client(out)?;
+        self.not_copied.iter().try_for_each(|text| writeln!(out, "not copied: {text}"))
+    }
+
+    fn write_client(&self, out: &mut dyn io::Write) -> io::Result<()> {
         match &self.client {
             None => Ok(()),
             Some(FirstClient::Example { client, client_secret }) => {
@@ -193,16 +208,21 @@ impl InvitedFile {
                 for resource in resources_with_provider_subjects {
                     writeln!(
                         out,
-                        "note: `{resource}` gets the provider's ids here too; for pseudonyms, remove its `subject = \"provider\"`"
+                        "note: `{resource}` gets the provider's ids here too; for pseudonyms, remove its `subject = \"provider\"` or `provider_subject_until`"
                     )?;
                 }
-                writeln!(
-                    out,
-                    "not copied: other clients, teams and their routes, conditions, guarantees and borders"
-                )
+                Ok(())
             }
         }
     }
+}
+
+/// Returns the name of the first provider, if the rules have several. A client then lists its ids by provider.
+fn first_of_several(rules: &str) -> Option<String> {
+    let rules: DocumentMut = rules.parse().ok()?;
+    let providers = rules.get("provider").and_then(Item::as_array_of_tables)?;
+    let first = providers.get(0).filter(|_| providers.len() > 1)?;
+    first.get("name")?.as_str().map(str::to_owned)
 }
 
 /// Writes the certificates that an invite carries, and returns their paths. A file of an earlier attempt
@@ -215,7 +235,7 @@ fn write_authorities(
     let mut paths = Vec::new();
     for (name, pem) in authorities {
         let path = directory.join(name);
-        if !fs::read_to_string(&path).is_ok_and(|present| present == *pem) {
+        if !read_text(&path).is_ok_and(|present| present == *pem) {
             write_new(&path, pem.as_bytes(), system)
                 .map_err(|error| CliError::unwritten(&path, error))?;
         }

@@ -5,6 +5,7 @@
 mod draft;
 mod invited;
 mod like;
+mod organization;
 mod product;
 mod provider;
 mod sample;
@@ -23,9 +24,10 @@ use clap::{ArgGroup, Args};
 use exequatur_core::{
     refusal::{self, Refusal},
     region::{Jurisdiction, RegionId},
+    shell,
     time::UnixTime,
 };
-use exequatur_membership::{Folders, real_path};
+use exequatur_membership::{Folders, read_file, real_path};
 use exequatur_platform::{entropy::draw, installation};
 use exequatur_policy::{
     client::SecretHash,
@@ -38,7 +40,7 @@ use self::{
     draft::{Draft, ISSUER, JWKS_NAME, TOKEN_NAME},
     provider::Provider,
     sample::Sample,
-    shape::{RouteArgument, Shape},
+    shape::RouteArgument,
     trial::TokenUse,
 };
 use crate::{
@@ -77,9 +79,10 @@ writes nothing if it cannot fetch the keys (exit code 2), or if the token would 
 code 3). It obeys HTTPS_PROXY and NO_PROXY.
 
 With --keep-shape, services need no other change than the issuer and the URL of its keys. Regional
-tokens then have the token's audience, application, scopes and algorithm, and its roles and groups in
-their places, but no claim about the person. The file has a gateway that replaces the provider's
-tokens, and the gateway's secret is written to gateway.secret. Use the token of a person with many roles.
+tokens then have the token's audience, application, scopes and algorithm, and its roles, groups and
+organization in their places, but no claim about the person. The file has a gateway that replaces the
+provider's tokens, and the gateway's secret is written to gateway.secret. Use the token of a person with
+many roles.
 
 With --invite, the file has the providers and claim rules of the other region, and the certificates of
 their `ca_file` are written next to it. Use this to choose an HSM or a database before `exequatur init
@@ -102,8 +105,8 @@ pub(crate) struct New {
         conflicts_with_all = ["from", "token", "name", "jurisdiction", "issuer", "federation", "ca_file", "jwks_uri", "jwks_file", "bearer_token_file"]
     )]
     invite: Option<PathBuf>,
-    /// With --invite: another region's file, whose resources, gateway and signature algorithm this region
-    /// takes. The gateway gets an id of its own, and a secret in gateway.secret.
+    /// With --invite: another region's file, whose resources, gateway, conditions, guarantees, limits and
+    /// signature algorithm this region takes. The gateway gets an id of its own, and a secret in gateway.secret.
     #[arg(long, value_name = "FILE", requires = "invite", conflicts_with_all = ["from", "token"])]
     like: Option<PathBuf>,
     /// File that contains an access token, an ID token or a job's token; `-` for standard input. The
@@ -227,7 +230,7 @@ impl New {
         let (keys, of_token) = try_out(&mut draft, fetcher)?;
         std::fs::create_dir_all(to).map_err(|e| CliError::unwritten(to, e))?;
         if let (Some(file), Some(given)) = (&authorities, &ca_file) {
-            let copied = std::fs::read(given).and_then(|text| write_new(file, &text, self.system));
+            let copied = read_file(given).and_then(|text| write_new(file, &text, self.system));
             copied.map_err(|e| CliError::unwritten(file, e))?;
         }
         let secrets = Folders::new(&FolderSettings::default(), to).secrets;
@@ -342,6 +345,12 @@ fn try_out(
         );
         return Err(CliError::new(Exit::Refused, text));
     }
+    if let Some(fault) = unfit_sample(draft) {
+        return Err(CliError::new(
+            Exit::Refused,
+            format_args!("no file was written, because {fault}"),
+        ));
+    }
     let compiled = check(draft)?;
     let issuer = draft.sample.map_or(&draft.provider.issuer, |sample| &sample.issuer);
     let keys =
@@ -371,6 +380,25 @@ fn try_out(
         );
         CliError::new(Exit::Refused, text)
     })
+}
+
+/// Returns why a file that accepts the sample would accept more than is meant, or pass on only a part.
+fn unfit_sample(draft: &Draft<'_>) -> Option<&'static str> {
+    if draft.foreign_audience().is_some() && !draft.sample?.has_fixed_audience() {
+        Some(
+            "the token's audience is not the region's issuer, and every service that receives such a \
+             token could authenticate with it here: let the job ask for a token whose audience is the \
+             region's issuer, and name that with --issuer",
+        )
+    } else if draft.shape()?.hides_groups() {
+        Some(
+            "this user has too many groups for the provider's token, and services would take a token \
+             without them for one of a user with none: start from another user's token, and see \
+             `node/docs/providers/entra.md`",
+        )
+    } else {
+        None
+    }
 }
 
 /// Returns what an operator must know about the files.
@@ -413,12 +441,14 @@ fn warnings(draft: &Draft<'_>) -> Vec<String> {
          the application must exchange it itself, with the secret in gateway.secret"
             .to_owned()
     });
-    let overage = draft.shape().filter(Shape::hides_groups).map(|_| {
-        "this user has too many groups for the provider's token, so the file has no rule for `/groups`: \
-         if services read that claim, start from another user's token, and see `node/docs/providers/entra.md`"
+    let is_single =
+        |(at, value): &(&str, Option<&str>)| value.is_some() && ["/oid", "/sub"].contains(at);
+    let single = draft.accounts().filter(is_single).map(|_| {
+        "everybody can open an account at this provider, and the token names no organization, so the file \
+         accepts only this account: add others to `required_claims`"
             .to_owned()
     });
-    [unverifiable, lifetime, audience, unaddressed, personal, bound, one_kind, unrouted, overage]
+    [unverifiable, lifetime, audience, unaddressed, personal, bound, one_kind, unrouted, single]
         .into_iter()
         .flatten()
         .collect()
@@ -484,10 +514,7 @@ fn write_next_steps(
 ) -> io::Result<()> {
     writeln!(out, "read the file, edit what is marked CHANGE and check each GUESS; then run:")?;
     let export = secret_file.map(|file| {
-        format!(
-            "exequatur config export nginx --secret-file {} --write gateway.conf",
-            file.display()
-        )
+        format!("exequatur config export nginx --secret-file {} --write gateway.conf", word(file))
     });
     if system {
         writeln!(out, "  sudo -u exequatur exequatur init")?;
@@ -498,8 +525,7 @@ fn write_next_steps(
     }
     // Commands find the file in the current directory by themselves.
     let is_found = region_file.strip_prefix(".").is_ok_and(|region| region == Path::new(HERE));
-    let config =
-        if is_found { String::new() } else { format!(" --config {}", region_file.display()) };
+    let config = if is_found { String::new() } else { format!(" --config {}", word(region_file)) };
     writeln!(out, "  exequatur config check{config}")?;
     writeln!(out, "  exequatur config try TOKEN_FILE{options}{config}")?;
     writeln!(out, "  exequatur init{config}")?;
@@ -507,6 +533,11 @@ fn write_next_steps(
         writeln!(out, "  {export}{config}")?;
     }
     writeln!(out, "  exequatur run{config}")
+}
+
+/// Returns a path for a printed command.
+fn word(path: &Path) -> String {
+    shell::word(&path.display().to_string())
 }
 
 /// Writes a file that does not exist yet. The user of the installed service can read it, also if

@@ -129,6 +129,16 @@ impl Sample {
             && (self.id_claim().is_some() || self.access_claim().is_none())
     }
 
+    /// Returns whether it is of a platform that by default gives all tokens of a job one audience: Azure
+    /// DevOps, Bitbucket or CircleCI.
+    pub(super) fn has_fixed_audience(&self) -> bool {
+        let subject = self.text("sub").unwrap_or_default();
+        ["sc://", "p://", "/eid1/"].iter().any(|start| subject.starts_with(start))
+            || ["repositoryUuid", "oidc.circleci.com/project-id", "prj_id"]
+                .iter()
+                .any(|name| self.token.payload().contains_key(*name))
+    }
+
     /// Returns `iat` or `exp` in seconds since 1970.
     pub(super) fn time(&self, name: &str) -> Option<u64> {
         Some(numeric_date(self.token.payload().get(name)?)?.seconds())

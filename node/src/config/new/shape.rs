@@ -8,7 +8,6 @@ use exequatur_policy::{
     claims::{Pointer, elements},
     client::SecretHash,
     config::secret_hash_text,
-    residency::ITEMS_MAX,
     residency::is_linking_claim,
     url::normal_origin,
 };
@@ -17,6 +16,7 @@ use serde_json::Value;
 
 use super::{
     draft::{commented, guessed, toml_text},
+    organization::Organizations,
     sample::Sample,
     trial::TokenUse,
 };
@@ -26,12 +26,13 @@ const ENTITLEMENTS: [&str; 8] =
     ["cognito:groups", "entitlements", "group", "groups", "permissions", "role", "roles", "wids"];
 /// Claims about the request, with their comments. Services of Entra ID, AD FS and Okta read them in
 /// place of `scope` and `azp`.
-const OF_REQUEST: [(&str, &str); 4] = [
+const OF_REQUEST: [(&str, &str); 3] = [
     ("scp", "the provider's scopes. A request or a condition narrows only `scope`"),
     ("appid", "the application"),
     ("cid", "the application"),
-    ("tid", "the tenant"),
 ];
+/// The highest `bytes_max`. The default is below the length of some paths of groups, and names from LDAP.
+const VALUE_BYTES_MAX: usize = 1024;
 /// The client of Keycloak's account console. Every user has its roles, and no service reads them.
 const KEYCLOAK_ACCOUNT: &str = "account";
 
@@ -66,34 +67,36 @@ pub(super) struct Shape<'a> {
 
 /// A claim that is released unchanged, in its place.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct KeptClaim {
+pub(super) struct KeptClaim {
     /// The names of the members on its path, outermost first.
     members: Vec<String>,
 }
 
 impl KeptClaim {
-    fn new(members: &[&str]) -> Self {
+    pub(super) fn new(members: &[&str]) -> Self {
         Self { members: members.iter().map(|member| (*member).to_owned()).collect() }
     }
 
-    fn pointer(&self) -> String {
-        self.members.iter().flat_map(|member| ["/".to_owned(), member.replace('/', "~1")]).collect()
+    pub(super) fn pointer(&self) -> String {
+        let escaped = self.members.iter().map(|name| name.replace('~', "~0").replace('/', "~1"));
+        escaped.flat_map(|name| ["/".to_owned(), name]).collect()
     }
 
     /// Returns its name in `claims` of a resource.
-    fn name(&self) -> String {
+    pub(super) fn name(&self) -> String {
         match self.members.as_slice() {
             [only] => only.clone(),
             _ => self.pointer(),
         }
     }
 
-    fn rule(&self, header: &str, class: &str, limit: &str) -> String {
+    /// Returns its table, which ends with the lines `more`.
+    pub(super) fn rule(&self, header: &str, class: &str, more: &str) -> String {
         let from = toml_text(&self.pointer());
         let to =
             if self.members.len() > 1 { format!("to        = {from}\n") } else { String::new() };
         format!(
-            "\n{header}\nfrom      = {from}\nclass     = \"{class}\"\naction    = \"keep\"\n{to}{limit}"
+            "\n{header}\nfrom      = {from}\nclass     = \"{class}\"\naction    = \"keep\"\n{to}bytes_max = {VALUE_BYTES_MAX}\n{more}"
         )
     }
 }
@@ -164,6 +167,10 @@ impl Shape<'_> {
         claims
     }
 
+    fn organizations(&self) -> Organizations {
+        Organizations::find(self.preset, Some(self.sample))
+    }
+
     fn request_claims(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
         OF_REQUEST.into_iter().filter(|(name, _)| self.sample.token.payload().contains_key(*name))
     }
@@ -174,14 +181,12 @@ impl Shape<'_> {
                         # dropped, such as the user's name and address. `exequatur config try` names what a service will miss.\n"
             .to_owned();
         for claim in self.entitlements() {
-            // A service that denies access by a group must not get a token that lacks the list.
-            let limit = format!("items_max = {ITEMS_MAX}\n");
-            text.push_str(&claim.rule("[[claim]]", "entitlement", &limit));
+            text.push_str(&claim.rule("[[claim]]", "entitlement", ""));
         }
+        text.push_str(&self.organizations().rules());
         for (name, meaning) in self.request_claims() {
-            let limit = if name == "scp" { "bytes_max = 1024\n" } else { "" };
             let header = commented("[[claim]]", meaning);
-            text.push_str(&KeptClaim::new(&[name]).rule(&header, "technical", limit));
+            text.push_str(&KeptClaim::new(&[name]).rule(&header, "technical", ""));
         }
         text
     }
@@ -194,7 +199,9 @@ impl Shape<'_> {
     }
 
     fn resource_part(&self, id: &str) -> String {
+        let organizations = self.organizations();
         let names = self.entitlements().into_iter().map(|claim| claim.name());
+        let names = names.chain(organizations.names());
         let names: Vec<String> =
             names.chain(self.request_claims().map(|(name, _)| name.to_owned())).collect();
         let mut lines = vec![
@@ -301,7 +308,7 @@ fn is_plain(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(plain) && !is_linking_claim(name)
 }
 
-fn toml_list<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
+pub(super) fn toml_list<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
     let texts: Vec<String> = texts.into_iter().map(toml_text).collect();
     format!("[{}]", texts.join(", "))
 }
