@@ -102,8 +102,8 @@ catalogue! {
         "The subject token contains a space or a line break.",
         "Send the token alone, without `Bearer` in front of it and without a line break at its end.";
     SUBJECT_TOKEN_TOO_LARGE = "subject_token_too_large", 400 InvalidRequest,
-        "The subject token has more than 16 KiB.",
-        "Configure the provider to put less into the token, such as only the groups that this region's rules read.";
+        "The subject token exceeds a limit.",
+        "A token has at most 16 KiB, 2,000 JSON values and 16 levels, and 256 bytes in `kid` and in `typ`. Configure the provider to put less into the token or its introspection response, such as only the groups that this region's rules read.";
     SUBJECT_TOKEN_ALGORITHM = "subject_token_algorithm", 400 InvalidRequest,
         "This region does not accept the signature algorithm of the subject token.",
         "If `alg` begins with HS, the token is for its provider alone, as a refresh token of Keycloak is: send the access token. Otherwise add `alg` of the token's header to `algorithms` of the `[[provider]]`. `exequatur config explain provider.algorithms` lists the possible values. If it is none of them, choose another algorithm at the provider.";
@@ -136,7 +136,7 @@ catalogue! {
         "Send a `DPoP` header with a proof that is signed by the token's key. A gateway that exchanges other clients' tokens needs `bound_subject = \"recipient\"`. If the token is bound to a certificate, authenticate with that certificate. A service that exchanges a token of this region proves a key of its own, and authenticates with a key.";
     SUBJECT_TOKEN_CLAIMS = "subject_token_claims", 400 InvalidRequest,
         "The subject token's claims do not satisfy a rule of this region.",
-        "`exequatur config try TOKEN` names the rule: a required claim is missing or has an unacceptable value, or what the rules release would make a token larger than `token_bytes_max` of the resource. Entra ID leaves out `groups` for a user with more than 200: see `node/docs/providers/entra.md`.";
+        "`exequatur config try TOKEN` names the rule: a required claim is missing, the rule cannot read all of a claim that the target gets, a claim would take a guaranteed value across a border, or what the rules release would make a token larger than `token_bytes_max` of the resource. Entra ID leaves out `groups` for a user with more than 200: see `node/docs/providers/entra.md`.";
     SUBJECT_TOKEN_SUBJECT_MISSING = "subject_token_subject_missing", 400 InvalidRequest,
         "The subject token names no subject (`sub`).",
         "Configure the provider to send `sub`, in the token or in its introspection response. If another claim identifies persons, set `subject` in `provider.profile`.";
@@ -156,8 +156,8 @@ catalogue! {
         "One of `actor_token` and `actor_token_type` is missing, or the type is not accepted.",
         "Send both, with the type `access_token` or `jwt`, or neither.";
     ACTOR_TOKEN_MALFORMED = "actor_token_malformed", 400 InvalidRequest,
-        "The actor token is not a valid JWT of at most 16 KiB.",
-        "Send the token exactly as the provider issued it.";
+        "The actor token is not a valid JWT, or exceeds a limit.",
+        "Send the token exactly as the provider issued it. The limits are those of `subject_token_too_large`.";
     ACTOR_TOKEN_UNTRUSTED = "actor_token_untrusted", 400 InvalidRequest,
         "The issuer, algorithm or signature of the actor token does not belong to a trusted provider.",
         "Compare `iss` and `alg` with the `[[provider]]` entries and the token's key with the provider's JWKS.";
@@ -381,7 +381,7 @@ catalogue! {
         "The client's keys cannot be fetched now, and no known key verifies the assertion.",
         "Wait as `Retry-After` says, and check that the region can reach the URL of the client's keys.";
     USER_API_UNAVAILABLE = "user_api_unavailable", 503 TemporarilyUnavailable,
-        "The provider has not confirmed for too long that the user's account is enabled.",
+        "The provider's user API fails for this account, or has been down for too long.",
         "Keep the refresh token and repeat the request after `Retry-After`, or exchange a fresh global token. `exequatur status` names the fault of the provider's `user_api`.";
     ACCOUNT_IN_DOUBT = "account_in_doubt", 503 TemporarilyUnavailable,
         "The provider reports the user's account as disabled, locked or missing. That can be a passing fault, so the login has not ended.",

@@ -3,14 +3,19 @@
 
 use std::fmt::Display;
 
-use exequatur_core::{refusal::RefusalCause, time::Ttl};
+use exequatur_core::{
+    refusal::{Refusal, RefusalCause, RefusalId},
+    time::Ttl,
+};
 use exequatur_policy::{
     claims::Pointer,
     region_policy::RegionPolicy,
     residency::ProjectionFault,
     trust::{Provider, TimeFault},
 };
-use exequatur_verify::jose::{JwkSet, UnverifiedJws, VerifiableAlgorithm, VerificationError};
+use exequatur_verify::jose::{
+    JwkSet, JwsError, UnverifiedJws, VerifiableAlgorithm, VerificationError,
+};
 use serde_json::{Map, Value};
 
 /// The maximum number of names in a cause, because a region can have a thousand.
@@ -27,6 +32,13 @@ pub(crate) fn format_names(names: impl IntoIterator<Item = impl Display>) -> Str
         (_, more) => shown.push(format!("{more} more")),
     }
     shown.join(", ")
+}
+
+/// Returns the refusal of a text that cannot be read as a token. The sender is told a limit that it
+/// exceeds, because its own libraries find the token valid.
+pub(crate) fn refuse_unread(id: RefusalId, fault: JwsError) -> Refusal {
+    let refusal = id.because(fault.to_string());
+    if fault.exceeds_limit() { refusal.disclosed() } else { refusal }
 }
 
 /// Returns the cause for a token of an unknown issuer.

@@ -54,8 +54,10 @@ pub use self::{
 
 /// Longest accepted subject, in bytes (OpenID Connect Core section 2 allows 255 characters).
 pub const SUBJECT_BYTES_MAX: usize = 255;
-/// Longest accepted name of a service, in bytes (SPIFFE ID section 2.3).
+/// Longest accepted name of a service or a client, in bytes (SPIFFE ID section 2.3).
 const SERVICE_BYTES_MAX: usize = 2_048;
+/// Longest accepted id of a session, in bytes. No standard has a limit, and a UUID has 36.
+const SESSION_BYTES_MAX: usize = 1_024;
 
 /// The cause for a token whose session has ended.
 const SESSION_ENDED: &str = "`session_expiry` has passed, or is not a number of seconds";
@@ -232,8 +234,7 @@ impl AdmittedToken<'_> {
     /// providers write a person's id there, which a service with pseudonyms must not learn.
     pub(crate) fn application(&self) -> Option<&str> {
         let is_person = |id: &str| matches!(&self.party, Party::Person(own) if own == id);
-        self.authorized_party()
-            .filter(|id| (1..=SUBJECT_BYTES_MAX).contains(&id.len()) && !is_person(id))
+        self.authorized_party().filter(|id| !id.is_empty() && !is_person(id))
     }
 
     /// Returns the login session at the provider, if it names one.
@@ -518,10 +519,20 @@ fn party(provider: &Provider, claims: &GlobalClaims, service: bool) -> Result<Pa
         return Err(RefusalCause::from(text).at([at.as_str()]));
     }
     // No logout and no revocation could end such a session.
-    if session(provider, claims).is_some_and(|session| !session.is_string()) {
+    let is_id = |session: &Value| session.as_str().is_some_and(|id| id.len() <= SESSION_BYTES_MAX);
+    if !session(provider, claims).is_none_or(is_id) {
         let places = cause::format_names(&profile.session);
-        let text = format!("the session at {places} is not a text; correct `profile.session`");
+        let text = format!(
+            "the session at {places} is not a text of at most {SESSION_BYTES_MAX} bytes; correct \
+             `profile.session`"
+        );
         return Err(RefusalCause::from(text).at(profile.session.iter().map(Pointer::as_str)));
+    }
+    if claims.first_text(&profile.client).is_some_and(|id| id.len() > SERVICE_BYTES_MAX) {
+        let places = cause::format_names(&profile.client);
+        return Err(RefusalCause::from(format!(
+            "the client at {places} has more than {SERVICE_BYTES_MAX} bytes; correct `profile.client`"
+        )));
     }
     let party = if service {
         text(profile.service_name(), SERVICE_BYTES_MAX).map(Party::Service)

@@ -119,7 +119,7 @@ fn kid_and_typ_are_texts_of_at_most_256_bytes() {
         for (value, expected) in [
             (json!("a".repeat(256)), None),
             (Value::Null, None),
-            (json!("a".repeat(257)), Some(JwsError::HeaderMember)),
+            (json!("a".repeat(257)), Some(JwsError::HeaderMemberTooLong)),
             (json!(7), Some(JwsError::HeaderMember)),
         ] {
             assert_eq!(with_header(name, &value).err(), expected, "{name}: {value}");

@@ -78,7 +78,7 @@ fn check_object(bytes: &[u8]) {
             assert_eq!(object, Value::Object(other.expect("serde_json reads it as well")));
         }
         Err(JsonError::Malformed) => assert!(other.is_err(), "serde_json reads it as an object"),
-        Err(JsonError::DuplicateMember | JsonError::TooLarge) => {}
+        Err(JsonError::DuplicateMember | JsonError::TooDeep | JsonError::TooManyValues) => {}
     }
 }
 

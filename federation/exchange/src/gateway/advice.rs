@@ -26,7 +26,8 @@ const SENTENCES: [(&[RefusalId], &str); 17] = [
     ),
     (
         &[refusal::SUBJECT_TOKEN_TOO_LARGE],
-        "The token is larger than 16 KiB. Ask the identity provider's operators to put less into it.",
+        "The token has more than 16 KiB, 2,000 JSON values or 16 levels, or more than 256 bytes in `kid` \
+         or `typ`. Ask the identity provider's operators to put less into it.",
     ),
     (
         &[refusal::SUBJECT_TOKEN_ALGORITHM, refusal::SUBJECT_TOKEN_KIND],
@@ -80,8 +81,8 @@ const SENTENCES: [(&[RefusalId], &str); 17] = [
     ),
     (
         &[refusal::SUBJECT_TOKEN_CLAIMS],
-        "The user's token lacks a required claim, or has too many groups or roles. Send this request id \
-         to the gateway's operators.",
+        "The user's token lacks a required claim, has too many groups or roles, or has a claim that \
+         cannot be passed on. Send this request id to the gateway's operators.",
     ),
     (
         &[

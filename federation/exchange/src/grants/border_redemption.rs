@@ -77,7 +77,7 @@ pub(crate) fn accept<'a>(
 ) -> Result<Grant<'a>, Refusal> {
     let IssueContext { policy, now, .. } = *context;
     let unacceptable = refusal::GRANT_UNACCEPTABLE;
-    let jws = assertion.map_err(|fault| unacceptable.because(fault.to_string()))?;
+    let jws = assertion.map_err(|fault| cause::refuse_unread(unacceptable, fault))?;
     let verified = ForeignToken::verify_grant(&jws, policy, ledger, now);
     let token = verified.map_err(|error| {
         let id = match error {

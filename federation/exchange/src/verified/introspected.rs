@@ -5,7 +5,7 @@ use exequatur_policy::{
     claims::GlobalClaims,
     trust::{Provider, TimeFault, check_times},
 };
-use exequatur_verify::jose::parse_object;
+use exequatur_verify::jose::{JsonError, parse_object};
 use serde_json::Value;
 
 use super::VerifiedToken;
@@ -28,6 +28,9 @@ pub enum NoAnswer {
          contradict each other"
     )]
     Times,
+    /// The response about this token exceeds a limit of the reader.
+    #[error("the introspection response is too large: {0}")]
+    TooLarge(JsonError),
 }
 
 impl VerifiedToken {
@@ -43,7 +46,9 @@ impl VerifiedToken {
         answer: &[u8],
         now: UnixTime,
     ) -> Result<Option<Self>, NoAnswer> {
-        let mut members = parse_object(answer).map_err(|_| NoAnswer::Malformed)?;
+        let mut members = parse_object(answer).map_err(|fault| {
+            if fault.exceeds_limit() { NoAnswer::TooLarge(fault) } else { NoAnswer::Malformed }
+        })?;
         let active = members.remove("active").and_then(|active| active.as_bool());
         if !active.ok_or(NoAnswer::Malformed)? {
             return Ok(None);

@@ -267,7 +267,7 @@ pub fn logged_out<'policy>(
     present: Present,
 ) -> Result<Logout<'policy>, RefusedLogout<'policy>> {
     let untrusted = refusal::LOGOUT_TOKEN_UNTRUSTED;
-    let jws = read.map_err(|fault| untrusted.because(fault.to_string()))?;
+    let jws = read.map_err(|fault| cause::refuse_unread(untrusted, fault))?;
     let provider = policy.providers.get(jws.issuer().unwrap_or_default());
     let provider = provider.ok_or_else(|| untrusted.because(cause::for_unknown_issuer(policy)))?;
     let Some(IssuerKeys::Available(keys)) = keys else {

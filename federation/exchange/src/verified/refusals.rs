@@ -35,7 +35,8 @@ impl Ids {
                               provider alone: send the access token";
                 return self.algorithm.because(fault.to_string()).with_remedy(remedy);
             }
-            JwsError::TooLarge => self.too_large,
+            JwsError::HeaderMemberTooLong | JwsError::TooLarge => self.too_large,
+            JwsError::Json(fault) if fault.exceeds_limit() => self.too_large,
             JwsError::WhiteSpace => self.white_space,
             JwsError::Critical
             | JwsError::Encoding
@@ -44,7 +45,7 @@ impl Ids {
             | JwsError::Parts
             | JwsError::Signature => self.malformed,
         };
-        id.because(fault.to_string())
+        cause::refuse_unread(id, fault)
     }
 
     pub(super) fn signature_refusal(

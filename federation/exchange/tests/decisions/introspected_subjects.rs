@@ -105,3 +105,10 @@ fn malformed_response_is_an_error() {
         assert_eq!(read(&world, &answer).unwrap_err(), NoAnswer::Times, "{answer}");
     }
 }
+
+#[test]
+fn a_response_beyond_a_limit_of_the_reader_names_that_limit() {
+    let answer = with(&smallest(), &json!({"groups": vec![0; 2_000]}));
+    let error = read(&introspecting(""), &answer).unwrap_err().to_string();
+    assert!(error.contains("2000 JSON values"), "{error}");
+}

@@ -1,14 +1,15 @@
 //! Decides on every request of the table that the node's tests share.
 
+use exequatur_core::refusal::Hint;
 use exequatur_fixtures::{
     MARKER, Parties,
     region::RegionFiles,
     requests::{authentications, exchanges},
 };
 use exequatur_verify::jose::JwkSet;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::world::{NOW, World, ada, with};
+use super::world::{GLOBAL, NOW, World, ada, signed_by, with};
 
 /// The beginnings of the ids of refused tokens and credentials.
 const OF_TOKENS: [&str; 4] =
@@ -88,5 +89,42 @@ fn a_cause_names_the_member_and_the_expected_value() {
         let cause = refusal.cause.unwrap();
         assert!(cause.to_string().contains(expected), "{change}: {cause}");
         assert!(cause.members().iter().any(|found| found == member), "{change}: {cause:?}");
+    }
+}
+
+#[test]
+fn a_token_beyond_a_limit_of_the_reader_is_told_that_limit() {
+    let world = World::new();
+    let signed = |header: Value, claims: Value| signed_by(GLOBAL, &header, &with(&ada(), &claims));
+    let deep = (0..17).fold(json!(1), |inner, _| json!([inner]));
+    for (token, limit) in [
+        (signed(json!({}), json!({"x": vec![0; 2_000]})), "2000 JSON values"),
+        (signed(json!({}), json!({ "x": deep })), "16 levels"),
+        (signed(json!({"typ": "t".repeat(257)}), json!({})), "256 bytes"),
+        (signed(json!({}), json!({"x": "x".repeat(16_384)})), "16384 bytes"),
+    ] {
+        let refusal = world.ask_with(&token).decide().unwrap_err();
+        assert_eq!(refusal.id.as_str(), "subject_token_too_large", "{limit}");
+        let Some(Hint::Fault(told)) = refusal.hint else { panic!("no hint: {limit}") };
+        assert!(told.contains(limit), "{told}");
+    }
+    // Each array is one value.
+    let arrays = signed(json!({"typ": "JWT"}), json!({"x": vec![json!([]); 1_900]}));
+    assert_eq!(world.ask_with(&arrays).refusal(), "");
+}
+
+#[test]
+fn the_ids_of_a_token_have_a_limit() {
+    let world = World::new();
+    for (claim, limit) in [("sid", 1_024), ("azp", 2_048)] {
+        let decided = |bytes| {
+            let claims = json!({"aud": ["gateway"], claim: "i".repeat(bytes)});
+            world.ask(&with(&ada(), &claims)).decide()
+        };
+        decided(limit).unwrap();
+        let refusal = decided(limit + 1).unwrap_err();
+        assert_eq!(refusal.id.as_str(), "subject_token_claims", "{claim}");
+        let cause = refusal.cause.unwrap().to_string();
+        assert!(cause.contains(claim) && cause.contains(&format!("{limit} bytes")), "{cause}");
     }
 }

@@ -22,9 +22,20 @@ pub enum JsonError {
     /// The text is not a JSON object in UTF-8, or more text follows the object.
     #[error("not a JSON object")]
     Malformed,
-    /// The text has more than [`JSON_DEPTH_MAX`] levels or [`JSON_VALUES_MAX`] values.
-    #[error("nested deeper than {JSON_DEPTH_MAX} or more than {JSON_VALUES_MAX} values")]
-    TooLarge,
+    /// The text has more than [`JSON_DEPTH_MAX`] levels.
+    #[error("it has more than {JSON_DEPTH_MAX} levels of JSON objects and arrays")]
+    TooDeep,
+    /// The text has more than [`JSON_VALUES_MAX`] values.
+    #[error("it has more than {JSON_VALUES_MAX} JSON values")]
+    TooManyValues,
+}
+
+impl JsonError {
+    /// Returns whether the text may be valid, and is refused only for a limit of this reader.
+    #[must_use]
+    pub const fn exceeds_limit(self) -> bool {
+        matches!(self, Self::TooDeep | Self::TooManyValues)
+    }
 }
 
 /// The typical size of a member in the header or the claims of a token.
@@ -33,16 +44,17 @@ const MEMBER_BYTES: usize = 24;
 const RESERVED_MAX: usize = 28;
 
 const DUPLICATE: &str = "duplicate member";
-const TOO_LARGE: &str = "too large";
+const TOO_DEEP: &str = "too deep";
+const TOO_MANY: &str = "too many values";
 
 /// Reads a JSON object.
 pub fn parse_object(bytes: &[u8]) -> Result<Map<String, Value>, JsonError> {
-    let mut values_left = JSON_VALUES_MAX;
+    // The limits count what is inside the object.
+    let mut values_left = JSON_VALUES_MAX + 1;
     let mut deserializer = serde_json::Deserializer::from_slice(bytes);
     // The reservation follows from the size of the input, so a short text allocates little.
     let reserved = RESERVED_MAX.min(bytes.len() / MEMBER_BYTES);
-    let seed =
-        StrictVisitor { depth_left: JSON_DEPTH_MAX, values_left: &mut values_left, reserved };
+    let seed = StrictVisitor { depth: 0, values_left: &mut values_left, reserved };
     let value = seed.deserialize(&mut deserializer).map_err(|e| classify(&e))?;
     deserializer.end().map_err(|_| JsonError::Malformed)?;
     match value {
@@ -58,25 +70,26 @@ fn classify(error: &serde_json::Error) -> JsonError {
     let text = error.to_string();
     if text.starts_with(DUPLICATE) {
         JsonError::DuplicateMember
-    } else if text.starts_with(TOO_LARGE) {
-        JsonError::TooLarge
+    } else if text.starts_with(TOO_DEEP) {
+        JsonError::TooDeep
+    } else if text.starts_with(TOO_MANY) {
+        JsonError::TooManyValues
     } else {
         JsonError::Malformed
     }
 }
 
 struct StrictVisitor<'a> {
-    depth_left: usize,
+    /// The number of objects and arrays around the value.
+    depth: usize,
     values_left: &'a mut usize,
     /// The number of members for which an object reserves memory.
     reserved: usize,
 }
 
 impl StrictVisitor<'_> {
-    fn descend(&mut self) -> Option<StrictVisitor<'_>> {
-        let depth_left = self.depth_left.checked_sub(1)?;
-        *self.values_left = self.values_left.checked_sub(1)?;
-        Some(StrictVisitor { depth_left, values_left: self.values_left, reserved: 0 })
+    const fn descend(&mut self) -> StrictVisitor<'_> {
+        StrictVisitor { depth: self.depth + 1, values_left: self.values_left, reserved: 0 }
     }
 }
 
@@ -84,6 +97,11 @@ impl<'de> DeserializeSeed<'de> for StrictVisitor<'_> {
     type Value = Value;
 
     fn deserialize<D: serde::Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
+        if self.depth > JSON_DEPTH_MAX {
+            return Err(D::Error::custom(TOO_DEEP));
+        }
+        let values_left = self.values_left.checked_sub(1);
+        *self.values_left = values_left.ok_or_else(|| D::Error::custom(TOO_MANY))?;
         deserializer.deserialize_any(self)
     }
 }
@@ -125,20 +143,16 @@ impl<'de> Visitor<'de> for StrictVisitor<'_> {
 
     fn visit_seq<A: SeqAccess<'de>>(mut self, mut access: A) -> Result<Value, A::Error> {
         let mut items = Vec::new();
-        loop {
-            let Some(seed) = self.descend() else { return Err(A::Error::custom(TOO_LARGE)) };
-            match access.next_element_seed(seed)? {
-                Some(item) => items.push(item),
-                None => return Ok(Value::Array(items)),
-            }
+        while let Some(item) = access.next_element_seed(self.descend())? {
+            items.push(item);
         }
+        Ok(Value::Array(items))
     }
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut access: A) -> Result<Value, A::Error> {
         let mut members = Map::with_capacity(self.reserved);
         while let Some(name) = access.next_key::<String>()? {
-            let Some(seed) = self.descend() else { return Err(A::Error::custom(TOO_LARGE)) };
-            let value = access.next_value_seed(seed)?;
+            let value = access.next_value_seed(self.descend())?;
             if members.insert(name, value).is_some() {
                 return Err(A::Error::custom(DUPLICATE));
             }
@@ -191,11 +205,14 @@ mod tests {
     #[test]
     fn refuses_depth_and_size_beyond_the_bounds() {
         let nested = |depth| format!("{}{}", "{\"a\":".repeat(depth), "[]") + &"}".repeat(depth);
-        assert!(parse_object(nested(JSON_DEPTH_MAX - 1).as_bytes()).is_ok());
+        assert!(parse_object(nested(JSON_DEPTH_MAX).as_bytes()).is_ok());
         for depth in [JSON_DEPTH_MAX + 1, 100, 10_000] {
-            assert_eq!(parse_object(nested(depth).as_bytes()), Err(JsonError::TooLarge), "{depth}");
+            assert_eq!(parse_object(nested(depth).as_bytes()), Err(JsonError::TooDeep), "{depth}");
         }
-        let wide = format!("{{\"a\":[{}]}}", vec!["0"; JSON_VALUES_MAX + 1].join(","));
-        assert_eq!(parse_object(wide.as_bytes()), Err(JsonError::TooLarge));
+        // The array is a value too.
+        let wide = |values: usize| format!("{{\"a\":[{}]}}", vec!["0"; values - 1].join(","));
+        assert!(parse_object(wide(JSON_VALUES_MAX).as_bytes()).is_ok());
+        let refused = parse_object(wide(JSON_VALUES_MAX + 1).as_bytes());
+        assert_eq!(refused, Err(JsonError::TooManyValues));
     }
 }

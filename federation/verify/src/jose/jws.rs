@@ -40,16 +40,35 @@ pub enum JwsError {
     #[error("the signature does not verify under the key")]
     Signature,
     /// The token has more than [`TOKEN_BYTES_MAX`] bytes.
-    #[error("larger than {TOKEN_BYTES_MAX} bytes")]
+    #[error("it has more than {TOKEN_BYTES_MAX} bytes")]
     TooLarge,
-    /// `kid` or `typ` is not a string or is too long, or `jwk` is not a public key.
-    #[error(
-        "the header's `kid` or `typ` is not a string of acceptable length, or its `jwk` is not a public key"
-    )]
+    /// `kid` or `typ` is not a string, or `jwk` is not a public key.
+    #[error("the header's `kid` or `typ` is not a string, or its `jwk` is not a public key")]
     HeaderMember,
+    /// `kid` or `typ` is too long.
+    #[error("the header's `kid` or `typ` has more than {KID_BYTES_MAX} bytes")]
+    HeaderMemberTooLong,
     /// The text contains a space or a line break, such as that at the end of a file.
     #[error("the text contains a space or a line break: expected the token alone")]
     WhiteSpace,
+}
+
+impl JwsError {
+    /// Returns whether the text may be a valid JWS, and is refused only for a limit of this reader.
+    #[must_use]
+    pub const fn exceeds_limit(self) -> bool {
+        match self {
+            Self::HeaderMemberTooLong | Self::TooLarge => true,
+            Self::Json(fault) => fault.exceeds_limit(),
+            Self::AlgorithmUnknown
+            | Self::Critical
+            | Self::Encoding
+            | Self::HeaderMember
+            | Self::Parts
+            | Self::Signature
+            | Self::WhiteSpace => false,
+        }
+    }
 }
 
 /// A JWS whose signature has not been verified. Its members may be used to find the issuer and the
@@ -239,6 +258,7 @@ fn header_text(header: &Map<String, Value>, name: &str) -> Result<Option<String>
     match header.get(name) {
         None | Some(Value::Null) => Ok(None),
         Some(Value::String(text)) if text.len() <= KID_BYTES_MAX => Ok(Some(text.clone())),
+        Some(Value::String(_)) => Err(JwsError::HeaderMemberTooLong),
         Some(_) => Err(JwsError::HeaderMember),
     }
 }

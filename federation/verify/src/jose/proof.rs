@@ -51,6 +51,7 @@ impl Proof {
                 JwsError::Critical
                 | JwsError::Encoding
                 | JwsError::HeaderMember
+                | JwsError::HeaderMemberTooLong
                 | JwsError::Json(_)
                 | JwsError::Parts
                 | JwsError::TooLarge

@@ -176,6 +176,7 @@ impl Service {
             JwsError::Critical
             | JwsError::Encoding
             | JwsError::HeaderMember
+            | JwsError::HeaderMemberTooLong
             | JwsError::Json(_)
             | JwsError::Parts
             | JwsError::Signature

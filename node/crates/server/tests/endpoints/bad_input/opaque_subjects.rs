@@ -94,6 +94,7 @@ fn opaque_subject_token_is_judged_by_introspection() {
         (json!({"aud": null}), "subject_token_audience"),
         (json!({"exp": now}), "subject_token_expired"),
         (json!({"sub": null}), "subject_token_subject_missing"),
+        (json!({"groups": vec![0; 2_000]}), "subject_token_too_large"),
         (json!({"client_id": "another"}), "requester_not_allowed"),
     ]
     .into_iter()
