@@ -335,7 +335,7 @@ impl Denial {
     /// caller. Every other one is the gateway's or the region's.
     #[must_use]
     pub fn from_refusal(refusal: RefusalId) -> Self {
-        const TOKEN: [RefusalId; 15] = [
+        const TOKEN: [RefusalId; 18] = [
             refusal::SUBJECT_TOKEN_MALFORMED,
             refusal::SUBJECT_TOKEN_WHITE_SPACE,
             refusal::SUBJECT_TOKEN_TOO_LARGE,
@@ -350,16 +350,24 @@ impl Denial {
             refusal::SUBJECT_TOKEN_AUDIENCE,
             refusal::SUBJECT_TOKEN_BOUND,
             refusal::SUBJECT_TOKEN_SUBJECT_MISSING,
+            refusal::SUBJECT_TOKEN_ELSEWHERE,
+            refusal::SUBJECT_TOKEN_NOT_KEPT,
+            refusal::SUBJECT_TOKEN_REVOKED,
             refusal::REQUESTER_NOT_ALLOWED,
         ];
-        const USER: [RefusalId; 16] = [
+        const USER: [RefusalId; 21] = [
             refusal::ACTOR_NOT_ALLOWED,
+            refusal::AUTHORIZATION_DETAILS_NOT_ALLOWED,
+            refusal::AUTHORIZATION_DETAILS_UNSUPPORTED,
+            refusal::CHAIN_TOO_LONG,
             refusal::CLAIMS_NOT_ACCEPTED,
             refusal::CONDITION_NOT_MET,
             refusal::HOME_REGION_ELSEWHERE,
             refusal::HOME_REGION_UNKNOWN,
             refusal::SCOPE_NOT_ALLOWED,
+            refusal::SECOND_BORDER,
             refusal::SERVICE_NOT_ALLOWED,
+            refusal::SUBJECT_AMBIGUOUS,
             refusal::SUBJECT_BLOCKED,
             refusal::SUBJECT_ID_UNUSABLE,
             refusal::SUBJECT_TOKEN_CLAIMS,

@@ -200,3 +200,20 @@ fn tokens_that_were_made_together_are_renewed_apart_and_never_later() {
     assert!(seconds.len() > 30, "{seconds:?}");
     assert!(seconds.iter().all(|second| (203..=270).contains(second)), "{seconds:?}");
 }
+
+/// nginx turns status 500 into 503 with `Retry-After`, so a user's token must never cause it.
+#[test]
+fn a_lasting_refusal_of_a_token_invites_no_repetition() {
+    // The type is a parameter, which the gateway does not take from its caller.
+    let of_token = RefusalId::catalogue().filter(|id| {
+        id.as_str().starts_with("subject_") && *id != refusal::SUBJECT_TOKEN_TYPE_UNSUPPORTED
+    });
+    let further = [
+        refusal::AUTHORIZATION_DETAILS_NOT_ALLOWED,
+        refusal::AUTHORIZATION_DETAILS_UNSUPPORTED,
+        refusal::CHAIN_TOO_LONG,
+        refusal::SECOND_BORDER,
+    ];
+    let invites = |id: &RefusalId| Denial::from_refusal(*id).status() >= 500;
+    assert_eq!(Vec::from_iter(of_token.chain(further).filter(invites)), []);
+}
