@@ -12,7 +12,7 @@ use exequatur_policy::{
     subject::PairwiseKey,
 };
 use exequatur_verify::{
-    jose::{Algorithm, KeyId},
+    jose::{Algorithm, BACKDATING, KeyId},
     status_list::StatusReference,
 };
 
@@ -98,8 +98,11 @@ impl IssueContext<'_> {
     pub(crate) fn expiry(&self, resource: &Resource, freshness: Freshness) -> UnixTime {
         let ttl = resource.ttl.unwrap_or(self.policy.access_token_ttl);
         // The policy keeps the longer lifetime: a stand-in's revocations cover the home region's tokens.
-        let is_stand_in = self.policy.home_elsewhere().is_some();
-        let ttl = if is_stand_in { ttl.min(STAND_IN_TTL_MAX) } else { ttl };
-        self.now.plus(freshness.ttl_max().map_or(ttl, |ttl_max| ttl.min(ttl_max)))
+        let expires = self.now.plus(freshness.ttl_max().map_or(ttl, |ttl_max| ttl.min(ttl_max)));
+        if self.policy.home_elsewhere().is_none() {
+            return expires;
+        }
+        // Regions count the limit from `iat`.
+        expires.min(self.now.minus(BACKDATING).plus(STAND_IN_TTL_MAX))
     }
 }

@@ -11,7 +11,7 @@ use exequatur_core::{
 };
 use exequatur_ledger::{KeyPurpose, KeyThumbprint, Ledger, revocation::RevocableToken};
 use exequatur_policy::{region_policy::RegionPolicy, trust::issued_at};
-use exequatur_verify::jose::UnverifiedJws;
+use exequatur_verify::jose::{BACKDATING, UnverifiedJws};
 
 use crate::{
     forgery::{Forgery, ForgeryFault, thumbprint},
@@ -186,8 +186,9 @@ impl ForeignToken {
 /// key is invalid: the ledger has deleted its key, or never had it.
 pub(crate) fn may_have_new_key(jws: &UnverifiedJws, policy: &RegionPolicy, now: UnixTime) -> bool {
     let age_max = CLOCKS_APART_MAX.saturating_add(policy.freshness.max_staleness.seconds().into());
-    let issued = issued_at(jws.payload());
-    issued.is_some_and(|at| at.seconds().abs_diff(now.seconds()) <= age_max)
+    // The token may be younger than its `iat` says.
+    let is_recent = |at: UnixTime| at.since(now).max(now.since(at.plus(BACKDATING))) <= age_max;
+    issued_at(jws.payload()).is_some_and(is_recent)
 }
 
 /// Returns the region that a token claims and its issuer, if it is another region of the

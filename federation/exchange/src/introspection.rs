@@ -20,7 +20,7 @@ use exequatur_policy::{
     region_policy::{RegionPolicy, Resource},
     residency::PRIVATE_PREFIX,
 };
-use exequatur_verify::jose::UnverifiedJws;
+use exequatur_verify::jose::{BACKDATING, UnverifiedJws};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
@@ -133,7 +133,7 @@ impl Introspection {
         json!({
             "iss": policy.issuer,
             "aud": caller,
-            "iat": now,
+            "iat": now.minus(BACKDATING),
             "as_of": as_of,
             "token_introspection": self.members(),
         })

@@ -48,8 +48,8 @@ pub(crate) const HOME_CLAIM: &str = "exq_home";
 /// issuer for a list that does not exist.
 pub(crate) const PRIVATE_STATUS_CLAIM: &str = "exq_status";
 
-/// The longest lifetime of a stand-in's token. It is in no status list, so only `exp` ends it at a
-/// service that verifies offline.
+/// The longest time from `iat` to `exp` of a stand-in's token. It is in no status list, so only `exp` ends
+/// it at a service that verifies offline.
 pub const STAND_IN_TTL_MAX: Ttl = Ttl::from_seconds(120);
 
 /// The maximum difference between the clocks of two regions, in seconds. The leader's clock is
@@ -164,7 +164,7 @@ pub struct UnsignedToken {
     pub client: ClientId,
     /// The provider's id of the application that got the global token (`azp`), if the resource gets it.
     pub application: Option<String>,
-    /// The issue time.
+    /// The true time of issue. `iat` is [earlier](exequatur_verify::jose::BACKDATING), except in a border grant.
     pub issued: UnixTime,
     /// The expiry time.
     pub expires: UnixTime,

@@ -10,7 +10,7 @@ use exequatur_policy::{
     region_policy::TokenForm,
     residency::{BorderPurpose, nest, outermost_member},
 };
-use exequatur_verify::status_list::StatusClaim;
+use exequatur_verify::{jose::BACKDATING, status_list::StatusClaim};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
@@ -64,6 +64,12 @@ impl UnsignedToken {
             TokenForm::Jwt | TokenForm::Opaque => self.released_members(),
             TokenForm::Wrapped => BTreeMap::from([(STORED_CLAIM, Flag(true))]),
         };
+        let issued = match self.kind {
+            TokenKind::AccessToken | TokenKind::IdentityAssertion => self.issued.minus(BACKDATING),
+            // Only regions read a grant. They allow for each other's clocks, and judge lifetimes,
+            // erasures and replays by this time.
+            TokenKind::BorderGrant { .. } => self.issued,
+        };
         // The registered claims are added after the released ones, so that no rule can replace
         // them.
         members.extend([
@@ -71,7 +77,7 @@ impl UnsignedToken {
             ("sub", Text(&self.subject)),
             ("aud", Text(&self.audience)),
             ("client_id", Text(self.client.as_str())),
-            ("iat", Time(self.issued)),
+            ("iat", Time(issued)),
             ("exp", Time(self.expires)),
             ("jti", Text(self.id.as_str())),
         ]);

@@ -115,7 +115,7 @@ fn signed_response_targets_the_caller_with_distinct_type() {
     let members = payload.as_object().unwrap();
     let names: BTreeSet<&str> = members.keys().map(String::as_str).collect();
     assert_eq!(names, BTreeSet::from(["as_of", "aud", "iat", "iss", "token_introspection"]));
-    assert_eq!(payload["as_of"], json!(NOW - 2));
+    assert_eq!((&payload["iat"], &payload["as_of"]), (&json!(NOW - 5), &json!(NOW - 2)));
     assert_eq!((&payload["iss"], &payload["aud"]), (&json!(ISSUER), &json!("orders-api")));
     assert_eq!(payload["token_introspection"], Value::Object(answer.members()));
 }
@@ -219,5 +219,16 @@ fn a_token_with_an_unknown_key_is_invalid_unless_the_key_may_be_new() {
     // The key may have been deleted from the ledger since, and a stranger can make up any `kid`.
     for issued in [NOW - 200, NOW - 172_800, NOW + 200] {
         assert!(matches!(found(issued), ForeignTokenError::NoToken(_)), "{issued}");
+    }
+}
+
+#[test]
+fn a_token_is_not_in_the_future_for_a_service_whose_clock_is_behind() {
+    let world = World::new();
+    let issued = world.ask(&ada()).decide().unwrap();
+    assert_eq!(issued.token.issued, world.now, "the record and `expires_in` have the true time");
+    let members = answer(&world, "orders-api", Some(&world.ask(&ada()).issued())).members();
+    for payload in [issued.token.to_payload(), members] {
+        assert_eq!((&payload["iat"], &payload["exp"]), (&json!(NOW - 5), &json!(NOW + 300)));
     }
 }

@@ -58,7 +58,7 @@ fn assertion_contains_only_claims_that_its_rule_releases() {
     assert!(payload.remove("jti").is_some());
     let login = NOW - 130;
     let expected = json!({
-        "iss": ISSUER, "aud": PAYROLL, "client_id": "exequatur-eu", "iat": NOW, "exp": NOW + 120,
+        "iss": ISSUER, "aud": PAYROLL, "client_id": "exequatur-eu", "iat": NOW - 5, "exp": NOW + 120,
         "auth_time": login - login % 60, "scope": "orders:read", "roles": ["reader", "editor"],
     });
     assert_eq!(Value::Object(payload), expected);

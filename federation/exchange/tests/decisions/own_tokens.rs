@@ -44,7 +44,7 @@ fn client_credentials_token_describes_only_the_client() {
         (&token["aud"], &token["scope"]),
         (&json!(ORDERS), &json!("orders:read orders:delete"))
     );
-    assert_eq!(token["iat"], NOW);
+    assert_eq!(token["iat"], NOW - 5);
     for absent in ["act", "acr", "auth_time", "roles", "email_domain"] {
         assert_eq!(token.get(absent), None, "{absent}");
     }

@@ -115,11 +115,13 @@ fn a_stand_ins_token_has_the_same_issuer_and_names_no_status_list() {
 
 #[test]
 fn stand_in_tokens_live_two_minutes_at_most() {
-    for (configured, there) in [(60, 60), (3_000, 120)] {
+    for (configured, there) in [(60, 60), (3_000, 115)] {
         for (mut world, expected) in both().into_iter().zip([configured, there]) {
             world.policy.resources.get_mut(ORDERS).unwrap().ttl =
                 Some(Ttl::from_seconds(configured));
-            assert_eq!(world.ask(&ada()).payload()["exp"], NOW + u64::from(expected));
+            let payload = world.ask(&ada()).payload();
+            assert_eq!(payload["iat"], NOW - 5);
+            assert_eq!(payload["exp"], NOW + u64::from(expected));
         }
     }
 }
@@ -144,8 +146,8 @@ fn a_stand_in_cannot_prolong_a_token_by_exp_or_iat() {
     for reader in both() {
         let long = altered(&away, &json!({"exp": NOW + 3_600}), |_| ());
         let long = found(&reader, &long, region(2));
-        assert_eq!(judged(&reader, &long, 119).members()["exp"], NOW + 120);
-        assert!(!judged(&reader, &long, 120).is_active());
+        assert_eq!(judged(&reader, &long, 114).members()["exp"], NOW + 115);
+        assert!(!judged(&reader, &long, 115).is_active());
         assert_eq!(long.expires().seconds(), NOW + 3_600, "a revocation lasts until then");
         // The clocks of two regions may be 120 s apart.
         for (ahead, is_active) in [(120, true), (121, false)] {

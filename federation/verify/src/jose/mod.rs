@@ -26,7 +26,7 @@ pub use json::{JSON_DEPTH_MAX, JSON_VALUES_MAX, JsonError, parse_object};
 pub use jwk::{JwkError, KeyId, PublicKey};
 pub use jwk_set::{IgnoredKey, JWK_SET_KEYS_MAX, Jwk, JwkSet, JwkSetError, VerificationError};
 pub use jws::{JwsError, SignedToken, SigningInput, TOKEN_BYTES_MAX, UnverifiedJws};
-pub use numeric_date::numeric_date;
+pub use numeric_date::{BACKDATING, numeric_date};
 pub use proof::{Proof, ProofError, ProofRequest};
 
 use base64::{

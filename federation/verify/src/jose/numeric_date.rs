@@ -2,8 +2,13 @@
 
 use std::time::Duration;
 
-use exequatur_core::time::UnixTime;
+use exequatur_core::time::{Ttl, UnixTime};
 use serde_json::Value;
+
+/// The time by which a region dates `iat` back in what it signs for services and other servers. Many
+/// libraries refuse an `iat` in the future without any leeway, and a token reaches its service within
+/// milliseconds. It equals the default by which a provider's clock may be ahead of the region's.
+pub const BACKDATING: Ttl = Ttl::from_seconds(5);
 
 /// Reads a time in seconds since 1970. The notation of the number does not matter: `1`, `1.0` and
 /// `1e0` are the same time.

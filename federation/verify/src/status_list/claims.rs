@@ -4,6 +4,7 @@ use exequatur_core::time::{Ttl, UnixTime};
 use serde_json::{Value, json};
 
 use super::{ListId, StatusArray, StatusListError};
+use crate::jose::BACKDATING;
 
 /// Media type of a signed list.
 pub const MEDIA_TYPE: &str = "application/statuslist+jwt";
@@ -21,7 +22,7 @@ pub struct Publication<'a> {
     pub issuer: &'a str,
     /// The id of the list.
     pub list: ListId,
-    /// The time of the signature (`iat`).
+    /// The time of the signature. `iat` is [earlier](BACKDATING).
     pub issued: UnixTime,
     /// The time when this version expires (`exp`).
     pub expires: UnixTime,
@@ -40,7 +41,7 @@ impl Publication<'_> {
         let mut payload = json!({
             "iss": self.issuer,
             "sub": uri(self.issuer, self.list),
-            "iat": self.issued,
+            "iat": self.issued.minus(BACKDATING),
             "exp": self.expires,
             "ttl": self.ttl,
             "status_list": {
@@ -78,7 +79,7 @@ mod tests {
         let payload = publication.payload(&StatusArray::from_marks(&marks)).unwrap();
         let claim = &status.to_claim(issuer)["status_list"];
         assert_eq!(payload["sub"], claim["uri"]);
-        assert_eq!([&payload["iat"], &payload["exp"], &payload["ttl"]], [1_000, 1_300, 60]);
+        assert_eq!([&payload["iat"], &payload["exp"], &payload["ttl"]], [995, 1_300, 60]);
         assert_eq!(payload["as_of"], 990);
         let list = &payload["status_list"];
         assert_eq!(list["aggregation_uri"], "https://eu.example/eu/statuslists");

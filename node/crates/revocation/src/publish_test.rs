@@ -209,7 +209,7 @@ async fn list_contains_its_uri_lifetime_and_revocations() {
     assert_eq!(claims["sub"], uri(ISSUER, ListId::new(1)));
     assert_eq!(claims["iss"], ISSUER);
     let times = ["iat", "exp", "ttl"].map(|name| claims[name].as_u64().unwrap());
-    assert_eq!(times, [1_000, 1_300, 60]);
+    assert_eq!(times, [995, 1_300, 60]);
     assert_eq!(lab.marked(1), [5]);
     // The region does not serve a list that none of its nodes created.
     assert!(matches!(lab.published.find(ListId::new(2)), ListLookup::Unknown));
@@ -227,7 +227,8 @@ async fn every_signed_list_carries_its_as_of_time() {
     };
     let says = |lab: &Lab| {
         let (claims, _) = lab.read(1);
-        (claims["iat"].as_u64().unwrap(), claims.get("as_of").and_then(Value::as_u64))
+        // `iat` is 5 s before the signature.
+        (claims["iat"].as_u64().unwrap() + 5, claims.get("as_of").and_then(Value::as_u64))
     };
     lab.publish_at(1_000).await;
     assert_eq!(says(&lab), (1_000, None), "no other region was asked yet");
@@ -297,7 +298,7 @@ async fn only_changed_or_due_lists_are_signed() {
     // After the clock was set back, no list may contain a time in the future.
     lab.publish_at(1_030).await;
     assert_eq!(lab.signatures(), 5);
-    assert_eq!(lab.read(1).0["iat"], 1_030);
+    assert_eq!(lab.read(1).0["iat"], 1_025);
 }
 
 #[tokio::test]
@@ -381,7 +382,7 @@ async fn while_the_key_fails_the_last_publication_is_served() {
     lab.draw(2, None).await;
     lab.revoke(1, 5, 1_300);
     lab.publish_at(5_000).await;
-    assert_eq!(lab.read(1).0["iat"], 1_000);
+    assert_eq!(lab.read(1).0["iat"], 995);
     assert!(matches!(lab.published.find(ListId::new(2)), ListLookup::Unsigned));
     *lab.signer.broken.lock().unwrap() = false;
     lab.publish_at(5_010).await;
@@ -398,10 +399,10 @@ async fn signing_stops_while_the_database_lock_is_uncertain() {
     lab.publish_at(1_000).await;
     age.lost();
     lab.publish_at(1_100).await;
-    assert_eq!(lab.read(1).0["iat"], 1_000);
+    assert_eq!(lab.read(1).0["iat"], 995);
     age.held(lab.clock.moment());
     lab.publish_at(1_100).await;
-    assert_eq!(lab.read(1).0["iat"], 1_100);
+    assert_eq!(lab.read(1).0["iat"], 1_095);
 }
 
 #[tokio::test]

@@ -238,8 +238,9 @@ fn record_names_parent_token_and_chain() {
     assert_eq!((&personal["issuer"], &personal["subject"]), (&json!(GLOBAL), &json!("ada")));
     // A border grant does not contain the chain, but its record does.
     let [public, later] = recorded("billing-api", &token, US_ISSUER);
-    // An erasure covers the whole chain by the time of its first token.
-    assert_eq!([&personal["began"], &later["began"]], [&read(&first)["iat"]; 2]);
+    // An erasure covers the whole chain by the time of its first token, which is later than `iat`.
+    let issued = json!(regions.eu.world.now);
+    assert_eq!([&personal["began"], &later["began"]], [&issued; 2]);
     assert_eq!(public["txn"], read(&first)["txn"]);
     assert_eq!(public["border"]["to"], "us-east");
 }

@@ -98,7 +98,7 @@ async fn introspection_responses_carry_an_as_of_time() {
     assert_eq!((said.json["active"].clone(), said.as_of()), (json!(true), Some(confirmed_at)));
     let signed = lab.introspect_signed(&token).await;
     assert_eq!(payload_of(&signed.body)["as_of"], confirmed_at);
-    assert_eq!(payload_of(&signed.body)["iat"], confirmed_at + 3);
+    assert_eq!(payload_of(&signed.body)["iat"], confirmed_at + 3 - 5);
     assert_eq!(signed.as_of(), Some(confirmed_at));
     lab.pass(7);
     let local = lab.introspect(&token).await;

@@ -157,7 +157,7 @@ fn revocation_appears_in_feed_and_list() {
     let (claims, array) = read(&before);
     assert_eq!(claims["sub"], uri.as_str());
     assert_eq!(claims["ttl"], 60);
-    assert_eq!(claims["iat"].as_u64(), Some(lab.clock.seconds()));
+    assert_eq!(claims["iat"].as_u64(), Some(lab.clock.seconds() - 5));
     assert_eq!(claims["exp"].as_u64(), Some(lab.clock.seconds() + 300));
     assert_eq!([index, untouched].map(|at| array.status(at)), [Some(0), Some(0)]);
     assert_eq!(array.status(LIST_SIZE.into()), None);
