@@ -11,7 +11,7 @@ use exequatur_policy::{
     claims::RegionalClaims,
     client::{ActorMode, Client, Grant},
     region_policy::{RegionPolicy, Resource},
-    residency::{ClaimAction, ClaimClass, ClaimRule, Selector},
+    residency::{ClaimAction, ClaimClass, ClaimRule, ITEMS_MAX, Selector},
     subject::{PairwiseKey, Subject},
 };
 use exequatur_verify::jose::{Algorithm, base64url};
@@ -49,12 +49,12 @@ pub struct ListCapacity<'policy> {
     pub limit: ListLimit,
 }
 
-/// A limit on the length of a list.
+/// A limit on the length of a list. A user with a longer list is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListLimit {
-    /// `items_max` of the rule. The rule drops a longer list.
+    /// `items_max` of the rule.
     Items,
-    /// `token_bytes_max` of the resource. A user with a longer list is refused.
+    /// `token_bytes_max` of the resource.
     TokenBytes,
 }
 
@@ -99,13 +99,21 @@ fn capacity<'policy>(
     let counts: Vec<usize> = (1..=rule.bounds.items_max).collect();
     let values = counts.partition_point(fits);
     let limit = if values < counts.len() { ListLimit::TokenBytes } else { ListLimit::Items };
-    (values < possible).then_some(ListCapacity { resource, rule, value_bytes, values, limit })
+    // No array of a global token has `ITEMS_MAX` values.
+    (values < possible.min(ITEMS_MAX)).then_some(ListCapacity {
+        resource,
+        rule,
+        value_bytes,
+        values,
+        limit,
+    })
 }
 
 /// Returns the length of the values of a rule's list, and how many different ones there can be. It is
 /// `None` if the rule is not meant for a list. Without a selector, only the class shows that.
 fn list_values(rule: &ClaimRule) -> Option<(usize, usize)> {
-    if rule.selector == Selector::Whole && rule.class != ClaimClass::Entitlement {
+    let is_whole = matches!(rule.selector, Selector::Members(_) | Selector::Whole);
+    if is_whole && rule.class != ClaimClass::Entitlement {
         return None;
     }
     match &rule.action {

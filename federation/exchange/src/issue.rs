@@ -3,6 +3,7 @@
 use exequatur_core::refusal::{self, Refusal};
 use exequatur_ledger::freshness::{DataScope, Freshness};
 use exequatur_policy::{
+    claims::RegionalClaims,
     region_policy::{TOKEN_BYTES_DEFAULT, TOKEN_BYTES_MAX, TokenForm},
     residency::{Projection, ProjectionInput, project},
     subject::SubjectForm,
@@ -12,12 +13,13 @@ use serde_json::Value;
 use crate::{
     authorization::{Authorization, Origin, TokenContent},
     cause,
-    checks::{TokenTarget, authentication},
+    checks::{TokenTarget, authentication, release},
     conditions::{self, RestrictedContent},
     context::IssueContext,
     party::token_subject,
     sealing::Trailers,
     signing_input::build_signing_input,
+    stored_subject::StoredSubject,
     token::UnsignedToken,
     verified::AdmittedToken,
 };
@@ -46,6 +48,24 @@ impl IssueContext<'_> {
             })?;
         let claims = claims.with_unreadable(authentication::unreadable_claims(subject, self.now));
         Ok(Projection { claims, effects })
+    }
+
+    /// Adds to the subject of a chain what only the exchange that issues its token knows.
+    fn with_token(
+        &self,
+        mut stored: Box<StoredSubject>,
+        claims: &RegionalClaims,
+        origin: &Origin,
+    ) -> Box<StoredSubject> {
+        stored.claims = claims.clone();
+        // `iat` is dated back, so it does not tell the next exchange when the chain began.
+        stored.began.get_or_insert(self.now);
+        // A later call may cross any border, and has no global token to compare with.
+        if let Origin::Exchange(exchanged) = origin {
+            let guarded = self.policy.guarded.at_any_border();
+            stored.copies = Some(release::copies(self.policy, guarded, exchanged, claims));
+        }
+        stored
     }
 
     /// Builds the token and its signing input. This is the only place where tokens are built.
@@ -85,14 +105,14 @@ impl IssueContext<'_> {
         let unreadable = content.claims.unreadable().iter().cloned().collect();
         // This comes after the conditions, which may read claims that the target does not get.
         let claims = content.claims.only(given);
+        release::check_whole(self.policy, &claims, given, &origin)?;
+        release::check_exchange(self.policy, target, &claims, &origin)?;
         let txn = content.chain.as_ref().map(|chain| chain.txn);
         // The last token of a chain cannot be exchanged, so nothing is stored for it.
         let is_exchanged =
             matches!(target, TokenTarget::Resource(resource) if !resource.calls.is_empty());
-        let stored = content.chain.filter(|_| is_exchanged).map(|mut stored| {
-            stored.claims = claims.clone();
-            stored
-        });
+        let stored = content.chain.filter(|_| is_exchanged);
+        let stored = stored.map(|stored| self.with_token(stored, &claims, &origin));
         let keeps_ids = match target {
             TokenTarget::Resource(resource) => resource.subject == SubjectForm::Provider,
             TokenTarget::Beyond(_) => false,

@@ -11,7 +11,7 @@ use exequatur_core::{
     time::{Ttl, UnixTime},
 };
 use exequatur_policy::{
-    claims::RegionalClaims, region_policy::RegionPolicy, revision::Fingerprint,
+    claims::RegionalClaims, region_policy::RegionPolicy, residency::Copies, revision::Fingerprint,
     rollout::RulesVersion, trust::Provider,
 };
 use serde_json::{Map, Value, json};
@@ -58,6 +58,9 @@ pub struct StoredSubject {
     pub(crate) sources: BTreeMap<String, String>,
     /// The digest of the sources of the scope, the login and the names, for the same reason.
     pub(crate) field_sources: Option<String>,
+    /// The claims that had the value of a guaranteed one in the global token. It is `None` without a global
+    /// token, and if release 0.4.0 began the chain: its nodes let such claims cross in any case.
+    pub(crate) copies: Option<Copies>,
     /// The methods of the login (`amr`), if they are known. Only conditions read them.
     pub(crate) methods: Option<Vec<String>>,
     /// The targets that the authorization details of the global token leave open.
@@ -66,7 +69,8 @@ pub struct StoredSubject {
     pub(crate) calls: u8,
     /// The chain of calls (`txn`).
     pub(crate) txn: TokenId,
-    /// The time of the exchange from which the token derives, unless that has issued the token itself.
+    /// The time of the exchange from which the token derives. Release 0.4.0 stores none for the token of
+    /// that exchange, whose `iat` has the time.
     pub(crate) began: Option<UnixTime>,
     /// The version of the rules that issued the token, if it was the new one of a roll-out.
     pub rolled_out: Option<RulesVersion>,
@@ -89,6 +93,7 @@ impl StoredSubject {
             released: RegionalClaims::default(),
             sources: BTreeMap::new(),
             field_sources: None,
+            copies: None,
             methods: None,
             reach: Reach::default(),
             calls: 0,
@@ -128,10 +133,7 @@ impl StoredSubject {
     /// Returns the subject as a border may see it: without the claims that `policy` makes of other sources
     /// than they were made of. These are unreadable, so that no condition takes them for absent.
     pub(crate) fn at_border(&self, policy: &RegionPolicy) -> Self {
-        let is_current = |name: &str| {
-            claim_sources(policy, name)
-                .is_some_and(|digest| self.sources.get(name) == Some(&digest))
-        };
+        let is_current = |name: &str| self.has_sources(policy, name);
         let current = |claims: &RegionalClaims| {
             // A mark on only the claims that the user has would show that they were present.
             let names = policy.claim_sources.keys().map(String::as_str);
@@ -140,6 +142,25 @@ impl StoredSubject {
             claims.clone().filter(is_current).with_unreadable(unreadable)
         };
         Self { claims: current(&self.claims), released: current(&self.released), ..self.clone() }
+    }
+
+    fn has_sources(&self, policy: &RegionPolicy, name: &str) -> bool {
+        claim_sources(policy, name).is_some_and(|digest| self.sources.get(name) == Some(&digest))
+    }
+
+    /// Checks that the claims with these names were made of the sources that `policy` makes them of. The
+    /// other region would take a claim that is left out for one that the user lacks.
+    pub(crate) fn check_sources(
+        &self,
+        policy: &RegionPolicy,
+        names: &[String],
+    ) -> Result<(), Refusal> {
+        let mut ruled = names.iter().filter(|name| policy.claim_sources.contains_key(*name));
+        let Some(name) = ruled.find(|name| !self.has_sources(policy, name)) else { return Ok(()) };
+        Err(refusal::SUBJECT_TOKEN_REVOKED.because(format!(
+            "the rule for `{name}` has changed since the subject token was issued: begin the chain \
+             with a new token"
+        )))
     }
 
     /// Checks that the scope, the login and the names were made of the claims that `policy` makes them of.
@@ -210,6 +231,7 @@ impl StoredSubject {
             released,
             sources,
             field_sources,
+            copies,
             methods,
             reach,
             calls,
@@ -217,6 +239,9 @@ impl StoredSubject {
             began,
             rolled_out,
         } = self;
+        // Nodes of release 0.4.0 copy `sources` to the next token of a chain, and would drop a new member.
+        let mut sources = sources.clone();
+        sources.extend(copies.iter().flat_map(Copies::to_entries));
         let mut members = json!({
             "party": party.to_stored(),
             "session": session,
@@ -259,6 +284,10 @@ impl StoredSubject {
         let actors = Actors::from_stored(stored.get("actors")?)?;
         let acting = stored.get("acting")?.as_array()?;
         let acting = acting.iter().map(ActingParty::from_stored).collect::<Option<_>>()?;
+        let mut sources: BTreeMap<String, String> = (stored.get("sources").cloned())
+            .and_then(|sources| serde_json::from_value(sources).ok())
+            .unwrap_or_default();
+        let copies = Copies::take_entries(&mut sources);
         Some(Self {
             party: KnownParty::from_stored(stored.get("party")?)?,
             session: text("session"),
@@ -271,10 +300,9 @@ impl StoredSubject {
             acting,
             claims: claims("claims")?,
             released: claims("released")?,
-            sources: (stored.get("sources").cloned())
-                .and_then(|sources| serde_json::from_value(sources).ok())
-                .unwrap_or_default(),
+            sources,
             field_sources: text("field_sources"),
+            copies,
             methods,
             reach: Reach::from_stored(stored.get("reach"))?,
             calls: number("calls")?.try_into().ok()?,

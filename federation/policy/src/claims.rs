@@ -193,8 +193,8 @@ impl GlobalClaims {
 /// The claims that a region allows, under their regional names. They never include protocol claims.
 ///
 /// A claim is *unreadable* if the token had a value for it that could not be read completely. It
-/// then lacks some or all of its values, and a condition must not take them for absent. The facts of
-/// a login can be unreadable too, under the names `acr`, `amr` and `auth_time`.
+/// then lacks some or all of its values, so no token may have it, and a condition must not take it for
+/// absent. The facts of a login can be unreadable too, under the names `acr`, `amr` and `auth_time`.
 #[derive(Clone, Default, PartialEq)]
 pub struct RegionalClaims {
     members: Map<String, Value>,

@@ -28,7 +28,7 @@ use crate::{
     federation::RegionGateway,
     flows::ClaimSources,
     provider_subjects::ProviderSubjects,
-    residency::{BorderRule, ClaimRule, InboundBorder},
+    residency::{BorderRule, ClaimRule, GuardedClaims, InboundBorder},
     subject::SubjectForm,
     trust::Provider,
     url::is_same_resource,
@@ -93,6 +93,8 @@ pub struct RegionPolicy {
     pub conditions: Arc<Conditions>,
     /// The borders, by id.
     pub borders: BTreeMap<String, BorderRule>,
+    /// The claims whose values must not cross these borders under any name.
+    pub guarded: Arc<GuardedClaims>,
     /// The inbound borders, by region. Users of regions without a rule are refused.
     pub inbound_borders: BTreeMap<RegionId, InboundBorder>,
     /// The services that accept this region's tokens, by id.

@@ -375,16 +375,19 @@ fn roles_are_missed_unless_the_token_has_them_all_in_their_place() {
             "`claims` of the resource does not list `roles`",
         ),
         (
-            with_nested_roles(&format!("{keep}\nitems_max = 1"), ""),
-            "it is larger than `items_max` or `bytes_max` of its rule",
-        ),
-        (
             with_nested_roles(keep, wrapped),
             "only introspection responses have `/realm_access/roles`",
         ),
     ] {
         assert_eq!(reason(&region), Some(json!(expected)));
     }
+}
+
+#[test]
+fn a_list_that_is_too_long_for_its_rule_refuses_the_token() {
+    let region = with_nested_roles("action = \"keep\"\nitems_max = 1", "");
+    let json = rehearsed(&region, &global(), &["--output", "json"]).json().to_string();
+    assert!(json.contains("subject_token_claims") && json.contains("items_max = 1"), "{json}");
 }
 
 #[test]
@@ -404,7 +407,7 @@ fn as_many_groups_pass_as_the_check_states() {
     let fit = checked["capacities"][0]["values"].as_u64().unwrap();
     let line = format!(
         "`https://api.eu.example/orders`: {fit} GUIDs fit into `/realm_access/roles`; a user with \
-         more is refused (token_bytes_max = 2048), and with more than 256 loses the claim instead\n"
+         more is refused (token_bytes_max = 2048)\n"
     );
     let text = region.run(&["config", "check"]).done();
     assert!(text.contains(&line), "{text}");

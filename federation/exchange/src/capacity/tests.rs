@@ -89,11 +89,13 @@ fn as_many_values_as_stated_are_issued_and_one_more_is_refused() {
 #[test]
 fn the_limit_of_the_rule_is_named_if_it_comes_first() {
     for resource in ["token_bytes_max = 14336", "token = 'wrapped'"] {
-        let policy = policy("action = 'keep'", "groups", resource);
+        let policy = policy("action = 'keep'\nitems_max = 64", "groups", resource);
         assert_eq!(only_capacity(&policy), (64, ListLimit::Items));
-        let has_claim = |groups| !exchange(&policy, groups).unwrap().claims.members().is_empty();
-        assert_eq!([has_claim(64), has_claim(65)], [true, false], "{resource}");
+        let is_issued = |groups| exchange(&policy, groups).is_ok();
+        assert_eq!([is_issued(64), is_issued(65)], [true, false], "{resource}");
     }
+    let unlimited = policy("action = 'keep'", "groups", "token = 'wrapped'");
+    assert!(list_capacities(&unlimited, Algorithm::Es256).is_empty());
 }
 
 #[test]

@@ -4,6 +4,7 @@ pub(crate) mod acting;
 pub(crate) mod actor;
 pub(crate) mod authentication;
 pub(crate) mod crossing;
+pub(crate) mod release;
 pub(crate) mod requester;
 pub(crate) mod restrictions;
 pub(crate) mod revocation_check;

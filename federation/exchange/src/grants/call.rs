@@ -32,7 +32,7 @@ use crate::{
         Crossing, TokenTarget, actor,
         authentication::{Floor, Login},
         crossing::find_crossing,
-        requester, revocation_check, scope,
+        release, requester, revocation_check, scope,
         target::{infer, is_external_issuer},
     },
     context::IssueContext,
@@ -504,6 +504,10 @@ fn for_region(
     // Only people cross a border: `permit` refuses services and a client's own token.
     let is_person = matches!(subject.party, KnownParty::Person { .. });
     let freshness = permit(context, rule, is_person, &login, parent.orders(context.policy))?;
+    subject.check_sources(context.policy, &rule.claims)?;
+    if let Some(copies) = &subject.copies {
+        release::check_copies(context.policy, rule, copies, &subject.claims)?;
+    }
     // The sector is that of a direct grant, so the other region knows the person by one `sub`,
     // whichever way the request has taken.
     let sector = sector(rule);

@@ -664,36 +664,57 @@ fn no_grant_is_issued_for_a_revoked_region() {
     assert_eq!(regions.ask().refusal(), "target_region_closed");
 }
 
+/// Returns a grant as a region of release 0.4.0, or a dishonest one, can sign it.
+fn changed_grant(regions: &Regions, change: &Value) -> String {
+    let grant = regions.ask().decide().unwrap();
+    let text = signed_as_issued(&grant);
+    let jws = UnverifiedJws::parse(&text).unwrap();
+    let foreign = ForeignToken::verify_grant(
+        &jws,
+        &regions.us.policy,
+        &regions.ledger.ledger,
+        regions.us.now,
+    );
+    let foreign = foreign.unwrap().open(&seal_keys(&regions.us.policy));
+    let theirs = [(region(2), foreign.token().sealed().unwrap().clone())];
+    let changed = with(&Value::Object(payload(&grant)), change);
+    let sealed = sealed_again(&regions.eu.policy, &changed, &grant.trailer, &theirs);
+    signed_by(ISSUER, &json!({"typ": jws.typ(), "kid": jws.kid()}), &sealed)
+}
+
 #[test]
 fn oversized_imported_claim_is_unreadable_not_absent() {
-    let rule = "[[claim]]\nprovider = \"global\"\nfrom = \"/teams\"\nclass = \"entitlement\"\n\
-                action = \"keep\"\nitems_max = 100\nbytes_max = 300\n";
-    let teams = |file: &str| file.replacen("[\"roles\"", "[\"teams\"", 1);
+    let unlisted = US.replace("claims        = [\"roles\"]", "");
     let condition = "[[condition]]\nid = \"test\"\npolicies = '''\n\
                      forbid (principal is Person, action, resource)\n\
-                     when { principal has teams && principal.teams.contains(\"7\") };\n'''\n";
-    let us = teams(US).replace("[\"roles\"]", "[]") + condition;
-    let regions = Regions::with(&(teams(BORDER) + rule), &us);
-    let many: Vec<String> = (0..65).map(|number| number.to_string()).collect();
-    for (teams, expected) in [
-        (json!(["1"]), ""),
-        (json!(many), "condition_not_met"),
-        (json!(["7", "x".repeat(257)]), "condition_not_met"),
+                     when { principal has roles && principal.roles.contains(\"7\") };\n'''\n";
+    for (us, expected) in [
+        (US.to_owned(), "subject_token_claims"),
+        (format!("{unlisted}{condition}"), "condition_not_met"),
+        (unlisted, ""),
     ] {
-        let ask = regions.ask_for(&with(&person(), &json!({ "teams": teams })));
-        let grant = signed_as_issued(&ask.decide().unwrap());
-        assert_eq!(refused(regions.redeem(&grant)), expected, "{teams}");
+        let regions = Regions::with(BORDER, &us);
+        let longest = changed_grant(&regions, &json!({"roles": ["x".repeat(600)]}));
+        assert_eq!(refused(regions.redeem(&longest)), "");
+        for change in [
+            json!({"roles": ["reader", "x".repeat(1_025)]}),
+            json!({"roles": {"reader": true}}),
+            json!({"roles": ["reader"], "exq_unreadable": ["roles"]}),
+            json!({"roles": null, "exq_unreadable": ["roles"]}),
+        ] {
+            let grant = changed_grant(&regions, &change);
+            assert_eq!(refused(regions.redeem(&grant)), expected, "{change}");
+        }
     }
 }
 
 #[test]
-fn a_grant_names_only_unreadable_claims_that_may_cross() {
-    let claims = json!({"realm_access": "reader", "email": 7, "amr": [7]});
+fn only_an_unreadable_claim_that_would_cross_refuses_the_grant() {
     let regions = Regions::new();
-    let grant = regions.ask_for(&with(&person(), &claims)).decide().unwrap();
-    assert_eq!(payload(&grant)["exq_unreadable"], json!(["roles"]));
-    let token = regions.redeem(&signed_as_issued(&grant)).unwrap();
-    assert!(!payload(&token).contains_key("exq_unreadable"));
+    let ask = |claims: Value| regions.ask_for(&with(&person(), &claims)).decide();
+    assert_eq!(refused(ask(json!({"realm_access": "reader"}))), "subject_token_claims");
+    let grant = ask(json!({"email": 7, "amr": [7]})).unwrap();
+    assert!(!payload(&grant).contains_key("exq_unreadable"));
 }
 
 #[test]

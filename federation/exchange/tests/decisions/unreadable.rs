@@ -1,8 +1,10 @@
 //! Tests that a value which cannot be read never counts as absent.
 
+use exequatur_core::fixed::FixedBytes;
+use exequatur_fixtures::region::RegionFiles;
 use serde_json::{Value, json};
 
-use super::world::{BANK, NOW, ORDERS, World, ada, with};
+use super::world::{BANK, FEDERATION, NOW, ORDERS, REGION, World, ada, with};
 
 const EDITORS: &str = "@id(\"editors\") @acr(\"urn:example:mfa\")\n\
                        forbid (principal is Person, action, resource)\n\
@@ -69,7 +71,7 @@ fn a_mistyped_value_refuses_where_a_condition_reads_it() {
         assert_eq!(refused.id.as_str(), "condition_not_met", "{claims}");
         let cause = refused.cause.unwrap().to_string();
         assert!(cause.contains("`test/editors`") && cause.contains("`roles`"), "{cause}");
-        assert_eq!(refusal(&World::new(), &claims), "", "no condition reads it");
+        assert_eq!(refusal(&World::new(), &claims), "subject_token_claims", "the service gets it");
     }
 }
 
@@ -77,16 +79,25 @@ fn a_mistyped_value_refuses_where_a_condition_reads_it() {
 fn each_kind_of_rule_reports_what_it_cannot_read() {
     let long = "x".repeat(257);
     let keep = "action = \"rename\"";
+    let few = "action = \"rename\"\nitems_max = 3";
+    let names = "action = \"rename\"\neach = \"/name\"";
     for (rule, readable, unreadable) in [
-        (keep, json!(many(63, "a")), json!(many(64, "a"))),
+        (few, json!(many(2, "a")), json!(many(3, "a"))),
+        (keep, json!(["acme"]), json!({"acme": {"id": "1"}})),
+        (keep, json!([]), json!(["a", null])),
         (keep, json!(["a"]), json!(["a", long])),
         (keep, json!("a"), json!(long)),
         ("action = \"rename\"\ntype = \"text\"", json!(["a"]), json!(["a", 7])),
-        ("action = \"rename\"\neach = \"/name\"", json!([{"id": 1}]), json!([{"name": "a"}, "b"])),
+        (names, json!([{"name": "a", "id": 1}]), json!([{"name": "a"}, "b"])),
+        (names, json!([]), json!([{"name": "a"}, {"id": 1}])),
+        ("action = { map = { a = \"b\" } }", json!(["a", "unlisted"]), json!(["a", ["a"]])),
         ("action = \"rename\"\nsplit = \"space\"", json!(["a b"]), json!(["a b", ["c"]])),
         ("action = \"rename\"\nkeys = true", json!({"a": 1}), json!(["a"])),
-        ("action = \"pseudonymise\"", json!([long]), json!(many(64, "a"))),
+        ("action = \"pseudonymise\"", json!([long]), json!({"a": 1})),
         ("action = { coarsen = \"year\" }", json!("1990-04-12"), json!("12.04.1990")),
+        // The year is withheld (OpenID Connect Core section 5.1).
+        ("action = { coarsen = \"year\" }", json!("0000-04-12"), json!(1990)),
+        ("action = { coarsen = \"country\" }", json!(""), json!(["DE"])),
         ("action = { coarsen = \"country\" }", json!({ "country": null }), json!("Germany")),
     ] {
         let rule = format!(
@@ -98,7 +109,62 @@ fn each_kind_of_rule_reports_what_it_cannot_read() {
         let world = with_policy(&rule, policy);
         assert_eq!(refusal(&world, &json!({ "it": readable })), "", "{rule}");
         assert_eq!(refusal(&world, &json!({ "it": unreadable })), "condition_not_met", "{rule}");
+        assert_eq!(refusal(&World::with(&rule), &json!({ "it": unreadable })), "", "no target");
+        for world in [giving_value(&rule), giving_value(&rule).at_stand_in()] {
+            assert_eq!(refusal(&world, &json!({})), "", "{rule}");
+            assert_eq!(refusal(&world, &json!({ "it": readable })), "", "{rule}");
+            let found = refusal(&world, &json!({ "it": unreadable }));
+            assert_eq!(found, "subject_token_claims", "{rule}: {unreadable}");
+        }
     }
+}
+
+/// Returns the region in which the orders service gets the claim `value` of a rule.
+fn giving_value(rule: &str) -> World {
+    let files = RegionFiles::new(REGION, FEDERATION).append(rule);
+    World::compile(&files.replace("= [\"roles\"]", "= [\"value\"]\ntoken_bytes_max = 4096"))
+}
+
+const GROUPS: &str = "[[claim]]\nprovider = 'global'\nfrom = '/groups'\nclass = 'entitlement'\n\
+                      action = 'rename'\nto = 'value'\n";
+
+#[test]
+fn only_the_size_of_the_token_limits_a_list_by_default() {
+    let world = giving_value(GROUPS);
+    let groups = |count| with(&ada(), &json!({"groups": many(count, "last")}));
+    assert_eq!(world.ask(&groups(100)).payload()["value"], json!(many(100, "last")));
+    let cause = world.ask(&groups(400)).decide().unwrap_err().cause.unwrap().to_string();
+    assert!(cause.contains("`token_bytes_max`"), "{cause}");
+}
+
+#[test]
+fn the_refusal_of_a_part_names_the_rule_and_the_limit_but_no_value() {
+    let world = giving_value(&format!("{GROUPS}items_max = 2"));
+    let line = world.policy.rules.last().unwrap().line;
+    for (groups, expected) in [
+        (json!(["secret", "b", "c"]), "items_max = 2"),
+        (json!(["a", "secret".repeat(43)]), "bytes_max = 256"),
+        (json!({"secret": {}}), "keys = true"),
+    ] {
+        let refused = world.ask(&with(&ada(), &json!({ "groups": groups }))).decide().unwrap_err();
+        assert_eq!(refused.unreadable_claim(), Some("value"));
+        let cause = refused.cause.unwrap().to_string();
+        assert!(cause.contains(&format!("line {line} (`/groups`)")), "{cause}");
+        assert!(cause.contains(expected) && !cause.contains("secret"), "{cause}");
+    }
+}
+
+/// Stored revisions and other nodes have the digests of release 0.4.0, whose `items_max` had a default.
+#[test]
+fn a_rule_without_items_max_keeps_its_digest() {
+    let digest = |rule: &str| {
+        let provider = "[[provider]]\nname = 'global'\npreset = 'keycloak'\naudience = ['api']\n\
+                        issuer = 'https://login.example.com/realms/global'\n";
+        let policy = RegionFiles::minimal().append(provider).append(rule).policy();
+        FixedBytes(policy.rules_digest).to_string()
+    };
+    assert_eq!(digest(GROUPS), "4cf1b769970c50ce4d83dd063de469810c0d51724f283bbed737a6aa1c288850");
+    assert_ne!(digest(&format!("{GROUPS}items_max = 64")), digest(GROUPS));
 }
 
 #[test]
@@ -126,18 +192,23 @@ fn a_mistyped_value_does_not_switch_a_rule_off() {
 fn only_a_condition_that_applies_and_reads_the_claim_refuses() {
     let editor = "principal has roles && principal.roles.contains(\"editor\")";
     let claims = with(&ada(), &roles(json!([["EU-EDIT"]])));
+    let with_policy = |policy: &str| {
+        let condition = format!("[[condition]]\nid = 'test'\npolicies = '''\n{policy}\n'''");
+        let files = RegionFiles::new(REGION, FEDERATION).append(&condition);
+        World::compile(&files.replace("= [\"roles\"]", "= []"))
+    };
     let bank = format!("resource == Resource::\"{BANK}\"");
     for policy in [
         format!("forbid (principal is Person, action, {bank}) when {{ {editor} }};"),
         format!("forbid (principal is Person, action, resource) when {{ {bank} && {editor} }};"),
     ] {
-        let world = with_policy("", &policy);
+        let world = with_policy(&policy);
         assert_eq!(world.ask(&claims).to(&[ORDERS], &[]).refusal(), "", "{policy}");
         assert_eq!(world.ask(&claims).to(&[BANK], &[]).refusal(), "condition_not_met", "{policy}");
     }
     let other = "forbid (principal is Person, action, resource)\n\
                  unless { principal has email_domain };";
-    assert_eq!(with_policy("", other).ask(&claims).refusal(), "");
+    assert_eq!(with_policy(other).ask(&claims).refusal(), "");
 }
 
 #[test]

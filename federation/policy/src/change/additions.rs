@@ -43,6 +43,7 @@ impl RegionPolicy {
             region_numbers,
             providers,
             borders,
+            guarded,
             inbound_borders,
             resources,
             clients,
@@ -71,6 +72,7 @@ impl RegionPolicy {
         let mut added = resources.values().filter(|now| !earlier.resources.contains_key(&now.id));
         *region == earlier.region
             && *jurisdiction == earlier.jurisdiction
+            && *guarded == earlier.guarded
             && *stand_ins == earlier.stand_ins
             && *stand_in_addresses == earlier.stand_in_addresses
             && *gateway == earlier.gateway

@@ -16,7 +16,7 @@ use crate::{
     provider_subjects::PROVIDER_SUBJECT_CLAIM,
     residency::{
         ClaimAction, ClaimClass, ClaimRule, Coarsening, ITEMS_MAX, NESTING_MAX, RuleRequirement,
-        Selector, Separator, ValueBounds, ValueKind, claim_path, is_linking_claim,
+        Selector, Separator, TEXT_BYTES_MAX, ValueBounds, ValueKind, claim_path, is_linking_claim,
         is_protocol_claim, nested_pointer,
     },
 };
@@ -49,14 +49,15 @@ pub(super) struct ClaimTable {
     /// Whether a token is refused if the rule applies but releases nothing.
     #[schemars(extend("default" = false))]
     pub(super) required: Key<bool>,
-    /// The only accepted type. Objects are never accepted.
+    /// The only accepted type. Another one, or an object, refuses each token that would have the claim.
     pub(super) r#type: Key<ValueKind>,
-    /// Maximum length of a text that is released unchanged, in bytes.
-    #[schemars(range(min = 1, max = 1024), extend("default" = 256))]
+    /// Maximum length of a text that is released unchanged, in bytes. A longer one refuses each token
+    /// that would have the claim.
+    #[schemars(range(min = 1, max = TEXT_BYTES_MAX), extend("default" = 256))]
     pub(super) bytes_max: Key<u32>,
-    /// Maximum number of elements that are released. The rule drops a longer list, and the token is issued
-    /// without the claim. With 2000, no array is too long, and the size limit of the token decides.
-    #[schemars(range(min = 1, max = ITEMS_MAX), extend("default" = 64))]
+    /// Maximum number of elements that are released. A longer list refuses each token that would have
+    /// the claim. Without this key, `token_bytes_max` of the resource decides.
+    #[schemars(range(min = 1, max = ITEMS_MAX))]
     pub(super) items_max: Key<u32>,
     /// The service always gets an array, also if the provider sends a single value without one. The
     /// action applies to each element, or to the member of each element that a pointer names.
@@ -67,6 +68,10 @@ pub(super) struct ClaimTable {
     /// The claim must be a text or an array of texts. The action applies to each part, and the
     /// service gets an array.
     pub(super) split: Key<Separator>,
+    /// The claim may also be an object with an object for each customer, as Keycloak's `organization`. The
+    /// service gets all of its names, each with only these members, such as "/id". A condition sees the
+    /// names. Another region accepts no object at a border.
+    pub(super) members: Key<List<Pointer>>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -87,7 +92,7 @@ pub(super) enum EachSelector {
 impl ClaimTable {
     /// Returns those of the keys that select parts of the claim that the file has.
     fn selectors(&self) -> Vec<&KeyState> {
-        present(&[&self.each, &self.keys, &self.split])
+        present(&[&self.each, &self.keys, &self.split, &self.members])
     }
 
     /// Returns the location of the claim's sources.
@@ -111,7 +116,7 @@ pub(super) fn compile(
     let bounds = ValueBounds {
         kind: table.r#type.cloned(),
         bytes_max: size(table.bytes_max.cloned()),
-        items_max: size(table.items_max.cloned()),
+        items_max: table.items_max.cloned().map_or(ITEMS_MAX, |items| size(Some(items))),
     };
     let action = action?;
     let from = from?;
@@ -198,9 +203,13 @@ fn from(
 
 fn selector(table: &At<ClaimTable>, report: &mut Report<'_>) -> Option<Selector> {
     if let [_, second, ..] = table.selectors().as_slice() {
-        let message = "a rule can have only one of `each`, `keys` and `split`";
+        let message = "a rule can have only one of `each`, `keys`, `members` and `split`";
         report.error(&second.location, message, None);
         return None;
+    }
+    if table.members.is_set {
+        report.needs_level_2(&table.members.location);
+        return Some(Selector::Members(table.members.values()));
     }
     Some(match (table.each.get(), table.split.cloned()) {
         (Some(EachSelector::Member(member)), _) => Selector::Each(Some(member.clone())),
@@ -341,6 +350,10 @@ fn check_selector(
     if let Some(key) = table.selectors().first().filter(|_| whole && *selector != Selector::Whole) {
         let message = format!("`{}` applies to the claim as a whole", action.as_str());
         report.error(&key.location, message, Some(format!("remove `{}`", key.name)));
+    } else if table.members.is_set && !action.carries_value() {
+        let message = "`members` needs the action \"keep\" or \"rename\"";
+        let hint = "to transform the names of an object, write keys = true instead".to_owned();
+        report.error(&table.members.location, message, Some(hint));
     }
 }
 
@@ -388,7 +401,11 @@ fn check_releases(
             );
             report.error(table.source(), message, Some(hint));
         }
-        Selector::Each(_) | Selector::Keys | Selector::Split(_) | Selector::Whole => {}
+        Selector::Each(_)
+        | Selector::Keys
+        | Selector::Members(_)
+        | Selector::Split(_)
+        | Selector::Whole => {}
     }
 }
 
@@ -407,8 +424,9 @@ fn check_linking(
         return;
     }
     let inner = match selector {
-        Selector::Each(Some(inner)) => Some(inner),
-        Selector::Each(None) | Selector::Keys | Selector::Split(_) | Selector::Whole => None,
+        Selector::Each(Some(inner)) => std::slice::from_ref(inner),
+        Selector::Members(members) => members.as_slice(),
+        Selector::Each(None) | Selector::Keys | Selector::Split(_) | Selector::Whole => &[],
     };
     let mut members = from.iter().chain(inner).flat_map(|p| p.members());
     if let Some(linking) = members.find(|m| is_linking_claim(m)) {

@@ -46,10 +46,29 @@ impl ConfigValues {
     }
 
     fn digest_where(&self, is_included: impl Fn(&str) -> bool) -> [u8; 32] {
-        let entries = self.0.iter().filter(|(key, _)| is_included(key));
+        let all = self.with_former_default();
+        let entries = all.iter().filter(|(key, _)| is_included(key));
         // Keys and values have no line feeds.
         let lines: String = entries.flat_map(|(key, value)| [key, "\n", value, "\n"]).collect();
         sha256(lines.as_bytes())
+    }
+
+    /// Returns the values as digests have them. Stored revisions, and nodes of release 0.4.0, count a claim
+    /// rule without `items_max` as one with 64. So that stays its digest, and a written 64 gets another.
+    fn with_former_default(&self) -> BTreeMap<String, String> {
+        let mut values = self.0.clone();
+        // Every rule has a class.
+        let rules = self.0.keys().filter(|key| key.starts_with("claim["));
+        for rule in rules.filter_map(|key| key.strip_suffix("].class")) {
+            let entry = values.entry(format!("{rule}].items_max"));
+            let entry = entry.and_modify(|written| {
+                if written == "64" {
+                    written.push_str(" (written)");
+                }
+            });
+            entry.or_insert_with(|| "64".to_owned());
+        }
+        values
     }
 
     /// Returns the keys whose values differ in two lists: those that have their default in a table such as

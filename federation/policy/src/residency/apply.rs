@@ -110,10 +110,10 @@ fn select<'v>(rule: &ClaimRule, value: &'v Value) -> Result<SelectedValues<'v>, 
     let owned = |text: &str| Ok(Cow::Owned(Value::from(text)));
     let items = elements(value).iter();
     Ok(SelectedValues::Many(match (&rule.selector, value) {
-        (Selector::Whole, Value::Array(_)) | (Selector::Each(None), _) => {
+        (Selector::Members(_) | Selector::Whole, Value::Array(_)) | (Selector::Each(None), _) => {
             items.map(|item| Ok(Cow::Borrowed(item))).collect()
         }
-        (Selector::Whole, _) => return Ok(SelectedValues::One(value)),
+        (Selector::Members(_) | Selector::Whole, _) => return Ok(SelectedValues::One(value)),
         (Selector::Each(Some(inner)), _) => items.map(|item| member(inner, item)).collect(),
         (Selector::Keys, Value::Object(members)) => {
             // The order of members means nothing.
@@ -135,7 +135,7 @@ fn select<'v>(rule: &ClaimRule, value: &'v Value) -> Result<SelectedValues<'v>, 
 fn member<'v>(at: &Pointer, item: &'v Value) -> Element<'v> {
     let found = item.as_object().ok_or(ClaimsShapeError).and_then(|object| at.read(object));
     let found = found.map_err(|ClaimsShapeError| DropCause::WrongType)?;
-    found.filter(|value| !value.is_null()).map(Cow::Borrowed).ok_or(DropCause::Absent)
+    found.filter(|value| !value.is_null()).map(Cow::Borrowed).ok_or(DropCause::MemberMissing)
 }
 
 fn parts(separator: Separator, text: &str) -> Vec<&str> {
@@ -159,7 +159,7 @@ fn transform_all(
         match value.and_then(|value| transform(rule, &value, input)) {
             Ok(value) if out.contains(&value) => {}
             // A truncated list would pass for the complete one, so the whole claim is dropped.
-            Ok(_) if out.len() >= rule.bounds.items_max => return Err(DropCause::TooLarge),
+            Ok(_) if out.len() >= rule.bounds.items_max => return Err(DropCause::TooMany),
             Ok(value) => out.push(value),
             Err(reason) if reason.is_defect() => *defect = Some(reason),
             Err(reason) => cause = reason,
@@ -173,6 +173,9 @@ fn transform(
     value: &Value,
     input: &ProjectionInput<'_>,
 ) -> Result<Value, DropCause> {
+    if let (Selector::Members(members), Value::Object(object)) = (&rule.selector, value) {
+        return super::members::keep(object, members, &|part| transform(rule, part, input));
+    }
     check_type(&rule.bounds, value)?;
     match &rule.action {
         ClaimAction::Map(map) => {
@@ -188,7 +191,7 @@ fn transform(
         }
         // Only these actions release a text whose length the token determines.
         ClaimAction::Keep | ClaimAction::Rename => match value.as_str() {
-            Some(text) if text.len() > rule.bounds.bytes_max => Err(DropCause::TooLarge),
+            Some(text) if text.len() > rule.bounds.bytes_max => Err(DropCause::TooLong),
             Some(_) | None => Ok(value.clone()),
         },
         ClaimAction::Coarsen(_) | ClaimAction::Constant(_) | ClaimAction::Drop => {

@@ -28,6 +28,10 @@ pub(super) fn coarsen_value(
     claims: &Map<String, Value>,
     now: UnixTime,
 ) -> Result<Value, DropCause> {
+    // Providers send an empty text for a field that the user has not filled in.
+    if value.as_str().is_some_and(is_blank) {
+        return Err(DropCause::Absent);
+    }
     match coarsening {
         Coarsening::AgeOver { years } => age_over(value, *years, now),
         Coarsening::Country { countries } => country(value, countries),
@@ -37,8 +41,16 @@ pub(super) fn coarsen_value(
     }
 }
 
+fn is_blank(text: &str) -> bool {
+    text.trim().is_empty()
+}
+
 fn birth(value: &Value) -> Result<BirthMonth, DropCause> {
     let text = value.as_str().ok_or(DropCause::WrongType)?;
+    // The user has withheld the year, which is all that a rule reads.
+    if text == "0000" || text.starts_with("0000-") {
+        return Err(DropCause::Absent);
+    }
     if text.len() == 4 {
         let year = text.parse().map_err(|_| DropCause::Unreadable)?;
         // December is the latest possible month, so that no age is reached too early.
@@ -122,6 +134,7 @@ fn member_or_text<'v>(value: &'v Value, member: &str) -> Result<&'v str, DropCau
     match value {
         Value::Object(address) => match address.get(member) {
             None | Some(Value::Null) => Err(DropCause::Absent),
+            Some(Value::String(part)) if is_blank(part) => Err(DropCause::Absent),
             Some(part) => part.as_str().ok_or(DropCause::WrongType),
         },
         Value::String(text) => Ok(text),
@@ -163,9 +176,10 @@ mod tests {
 
     #[test]
     fn withheld_year_or_invalid_date_gives_no_age() {
-        for text in
-            ["0000-06-15", "0000", "2007-02-29", "20080615", "15.06.2008", "", "2008-06", "٢٠٠٨"]
-        {
+        for text in ["0000-06-15", "0000"] {
+            assert_eq!(age_18(text, JULY_1), Err(DropCause::Absent), "{text}");
+        }
+        for text in ["2007-02-29", "20080615", "15.06.2008", "", "2008-06", "٢٠٠٨"] {
             assert_eq!(age_18(text, JULY_1), Err(DropCause::Unreadable), "{text}");
         }
         assert_eq!(birth(&json!(2008)).map(|b| b.year), Err(DropCause::WrongType));

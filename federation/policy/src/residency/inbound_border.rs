@@ -13,15 +13,12 @@ use exequatur_core::{
 };
 use serde_json::{Map, Value};
 
-use super::{BorderPurpose, ITEMS_MAX};
+use super::{BorderPurpose, ITEMS_MAX, TEXT_BYTES_MAX};
 use crate::{
     claims::{RegionalClaims, UNREADABLE_CLAIM, elements},
     client::id_number,
     terms::Terms,
 };
-
-/// The maximum length in bytes of a text from another region. It equals the default of claim rules.
-const TEXT_BYTES_MAX: usize = 256;
 
 /// A compiled `[[inbound_border]]` table.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -193,7 +190,7 @@ mod tests {
             scopes: BTreeSet::new(),
         };
         let payload = json!({
-            "roles": ["reader"], "adult": true, "email": "a@b.example", "long": "x".repeat(257),
+            "roles": ["reader"], "adult": true, "email": "a@b.example", "long": "x".repeat(1_025),
             "deep": [{"email": "a@b.example"}], "many": vec![1; ITEMS_MAX + 1], "nothing": null,
         });
         let taken = rule.take(payload.as_object().unwrap());

@@ -3,7 +3,9 @@
 mod apply;
 mod border;
 mod coarsen;
+mod copies;
 mod inbound_border;
+mod members;
 mod names;
 mod project;
 mod purpose;
@@ -14,6 +16,7 @@ pub(crate) use border::last_day;
 pub use border::{
     BorderLimits, BorderRule, Destination, LegalBasis, LegalBasisCode, expiry_notice,
 };
+pub use copies::{Copies, CopyFault, GuardedClaims};
 pub use inbound_border::{AcceptedBorder, ClaimedBorder, InboundBorder};
 pub(crate) use names::{NESTING_MAX, nested_pointer};
 pub use names::{
@@ -25,6 +28,6 @@ pub use purpose::{
 };
 pub use rule::{
     ClaimAction, ClaimClass, ClaimRule, Coarsening, ITEMS_MAX, Join, RuleRequirement, Selector,
-    Separator, ValueBounds, ValueKind,
+    Separator, TEXT_BYTES_MAX, ValueBounds, ValueKind,
 };
 pub use step::{ClaimOutcome, DropCause, RuleEffect, Step};

@@ -12,9 +12,10 @@ use serde_json::Value;
 
 use crate::claims::Pointer;
 
-/// The highest `items_max` of a rule. A global token has fewer JSON values, so a rule with this limit
-/// never drops an array.
+/// The most values that a rule releases, also without `items_max`. No array of a token has more.
 pub const ITEMS_MAX: usize = JSON_VALUES_MAX;
+/// The highest `bytes_max` of a rule, and so the longest text that a border grant can bring.
+pub const TEXT_BYTES_MAX: usize = 1_024;
 
 /// A compiled `[[claim]]` rule.
 #[derive(Clone, Debug)]
@@ -77,6 +78,9 @@ pub enum Selector {
     Each(Option<Pointer>),
     /// The value must be an object. The action transforms each member name.
     Keys,
+    /// As [`Self::Whole`], but a value may be an object of objects. It keeps its names, and in each of
+    /// its objects these members.
+    Members(Vec<Pointer>),
     /// The value must be a text or an array of texts. The action transforms each part.
     Split(Separator),
     /// The action transforms the value itself, or each element of an array.
@@ -93,7 +97,7 @@ pub enum Separator {
     Space,
 }
 
-/// The limits for acceptable values. Other values are dropped.
+/// The limits for acceptable values. Other values make the claim unreadable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ValueBounds {
     /// The accepted type, or `None` for every type.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 
-use super::{ClaimRule, is_protocol_claim};
+use super::{ClaimRule, TEXT_BYTES_MAX, ValueBounds, is_protocol_claim};
 use crate::claims::{GlobalClaims, Pointer};
 
 /// The result of a rule.
@@ -60,14 +60,18 @@ pub enum DropCause {
     ByRule,
     #[error("the rule's requirement is not met")]
     ConditionUnmet,
+    #[error("an element lacks the member that `each` names")]
+    MemberMissing,
     #[error("no rule names it")]
     NoRule,
     #[error("the rule lists none of its values")]
     NotListed,
     #[error("the token service sets it itself")]
     Protocol,
-    #[error("it is larger than the rule allows")]
-    TooLarge,
+    #[error("a text is longer than the rule allows")]
+    TooLong,
+    #[error("it has more values than the rule allows")]
+    TooMany,
     #[error("its format is not the one that the rule expects")]
     Unreadable,
     #[error("the provider has not verified it")]
@@ -84,7 +88,12 @@ impl DropCause {
     /// or the rule omits it on purpose.
     pub(super) const fn is_defect(self) -> bool {
         match self {
-            Self::TooLarge | Self::Unreadable | Self::VerifiedType | Self::WrongType => true,
+            Self::MemberMissing
+            | Self::TooLong
+            | Self::TooMany
+            | Self::Unreadable
+            | Self::VerifiedType
+            | Self::WrongType => true,
             Self::Absent
             | Self::ByRule
             | Self::ConditionUnmet
@@ -92,6 +101,35 @@ impl DropCause {
             | Self::NotListed
             | Self::Protocol
             | Self::Unverified => false,
+        }
+    }
+
+    /// Returns the step after which `rule` can read a claim with this defect. It is empty for the other
+    /// causes.
+    #[must_use]
+    pub fn remedy(self, rule: &ClaimRule) -> String {
+        let ValueBounds { bytes_max, items_max, .. } = rule.bounds;
+        match self {
+            Self::MemberMissing => "Correct `each`, or the claim at the provider".to_owned(),
+            Self::TooLong => format!(
+                "Raise bytes_max = {bytes_max}, to at most {TEXT_BYTES_MAX}, or list the values \
+                 that are needed in a `map`"
+            ),
+            Self::TooMany => format!(
+                "Remove items_max = {items_max}, or list the values that are needed in a `map`"
+            ),
+            Self::Unreadable | Self::VerifiedType => "Correct the claim at the provider".to_owned(),
+            Self::WrongType => "Compare the token with `type`, `when` and the location. A rule \
+                                releases no object: write keys = true for the names of its members, \
+                                or a rule for each member"
+                .to_owned(),
+            Self::Absent
+            | Self::ByRule
+            | Self::ConditionUnmet
+            | Self::NoRule
+            | Self::NotListed
+            | Self::Protocol
+            | Self::Unverified => String::new(),
         }
     }
 }

@@ -111,14 +111,14 @@ impl TokenPair<'_> {
         let Some(name) = &step.to else {
             return Some(match step.cause? {
                 DropCause::Protocol => protocol_reason(&step.claim, after.is_some()).to_owned(),
-                DropCause::TooLarge => {
-                    "it is larger than `items_max` or `bytes_max` of its rule".to_owned()
-                }
                 DropCause::Absent => "a rule releases no empty list".to_owned(),
                 cause @ (DropCause::ByRule
                 | DropCause::ConditionUnmet
+                | DropCause::MemberMissing
                 | DropCause::NoRule
                 | DropCause::NotListed
+                | DropCause::TooLong
+                | DropCause::TooMany
                 | DropCause::Unreadable
                 | DropCause::Unverified
                 | DropCause::VerifiedType

@@ -362,7 +362,7 @@ impl ShownEffect<'_> {
         let kept_back = if self.given == Some(false) { "  (not sent to the target)" } else { "" };
         write!(out, "{:<24} {to} = {value}{kept_back}", self.action)?;
         match &self.unreadable {
-            Some(cause) => writeln!(out, "  (a part is dropped: {cause})"),
+            Some(cause) => writeln!(out, "  (a part is unreadable: {cause})"),
             None => writeln!(out),
         }
     }

@@ -90,13 +90,12 @@ fn unknown_login_method_refuses_a_foreign_user() {
     }
 }
 
-const EDITOR: &str = "principal has roles && principal.roles.contains(\"editor\")";
-
+/// The first service does not get these claims, so it has got a token.
 #[test]
 fn a_claim_stays_unreadable_in_a_chain() {
     let sms = "context.authentication.methods.contains(\"sms\")";
     for (condition, claims) in [
-        (EDITOR, json!({"realm_access": {"roles": [["EU-EDIT"]]}})),
+        ("principal has email_domain", json!({"email": ["ada@example.com"]})),
         (sms, json!({"amr": ["otp", ["sms"]]})),
     ] {
         let regions = with_policy("principal is Person", condition);
@@ -105,20 +104,16 @@ fn a_claim_stays_unreadable_in_a_chain() {
 }
 
 #[test]
-fn a_claim_stays_unreadable_in_another_region() {
+fn the_time_of_a_login_stays_unreadable_in_another_region() {
     let old = "context.authentication has age && context.authentication.age > 3600";
-    let roles = |roles: Value| json!({"realm_access": {"roles": roles}});
-    for (condition, claims, expected) in [
-        (EDITOR, roles(json!(["reader", "unlisted"])), ""),
-        (EDITOR, roles(json!([["EU-EDIT"]])), "condition_not_met"),
-        (EDITOR, roles(json!(["reader", {"name": "EU-EDIT"}])), "condition_not_met"),
-        (old, json!({ "auth_time": null }), ""),
-        (old, json!({"auth_time": "yesterday"}), "condition_not_met"),
+    for (claims, expected) in [
+        (json!({ "auth_time": null }), ""),
+        (json!({"auth_time": "yesterday"}), "condition_not_met"),
     ] {
         let mut regions = Regions::new();
         regions.us = Region::new(&format!(
             "{}\n[[condition]]\nid = \"test\"\npolicies = '''\n\
-             forbid (principal is Person, action, resource) when {{ {condition} }};\n'''\n",
+             forbid (principal is Person, action, resource) when {{ {old} }};\n'''\n",
             include_str!("us-east.toml"),
         ));
         regions.poll();

@@ -6,6 +6,7 @@ mod bad_input;
 mod buckets;
 mod chains;
 mod conditions;
+mod copies;
 mod identity_assertions;
 mod properties;
 mod provider_subjects;

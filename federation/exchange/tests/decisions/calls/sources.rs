@@ -34,6 +34,12 @@ fn crossing(regions: &Regions, first: &str) -> Map<String, Value> {
     UnverifiedJws::parse(&grant).unwrap().payload().clone()
 }
 
+fn refusal_at_border(regions: &Regions, first: &str) -> &'static str {
+    let second = regions.eu.call("orders-api", first, BILLING).unwrap();
+    let crossed = regions.eu.call("billing-api", &second, &regions.us.world.policy.issuer);
+    crossed.err().unwrap_or_default()
+}
+
 #[test]
 fn a_stored_claim_of_another_source_does_not_cross() {
     let mut regions = Regions::with(&with_tier("/email"));
@@ -41,9 +47,7 @@ fn a_stored_claim_of_another_source_does_not_cross() {
     assert_eq!(crossing(&regions, &earlier)["tier"], ADDRESS);
 
     apply(&mut regions, &with_tier("/plan"));
-    let grant = crossing(&regions, &earlier);
-    assert_eq!((grant.get("tier"), &grant["exq_unreadable"]), (None, &json!(["tier"])));
-    assert_eq!(grant["roles"], json!(["reader", "editor"]));
+    assert_eq!(refusal_at_border(&regions, &earlier), "subject_token_revoked");
     assert_eq!(crossing(&regions, &first(&regions))["tier"], "gold");
 }
 
@@ -54,8 +58,18 @@ fn a_stored_claim_without_a_digest_does_not_cross() {
     for stored in regions.eu.stored.borrow_mut().values_mut() {
         stored.remove("sources").unwrap();
     }
-    let grant = crossing(&regions, &token);
-    assert_eq!((grant.get("roles"), &grant["exq_unreadable"]), (None, &json!(["roles"])));
+    assert_eq!(refusal_at_border(&regions, &token), "subject_token_revoked");
+}
+
+/// Release 0.4.0 has issued the first token of a chain with a part of a claim.
+#[test]
+fn a_stored_part_of_a_claim_enters_no_further_token() {
+    let regions = Regions::new();
+    let token = first(&regions);
+    for stored in regions.eu.stored.borrow_mut().values_mut() {
+        stored["claims"]["exq_unreadable"] = json!(["roles"]);
+    }
+    assert_eq!(regions.eu.call("orders-api", &token, BILLING), Err("subject_token_claims"));
 }
 
 #[test]
