@@ -1,7 +1,7 @@
 //! What happens to records after they were saved: packing, erasure and deletion, and the search for
 //! one person's data.
 
-use std::collections::BTreeSet;
+use std::{cmp::Reverse, collections::BTreeSet};
 
 use exequatur_audit::{PersonDigest, PersonalPart, Retention, SearchCursor};
 use exequatur_core::time::{Ttl, UnixTime};
@@ -12,7 +12,11 @@ use zeroize::Zeroizing;
 
 use crate::{
     LogId, RecordId, StoreError, StoredRecord, StoredToken,
-    backend::{Backend, Value::Bytes, log, page, seq, time},
+    backend::{
+        Backend,
+        Value::{Bytes, Number, Optional, OptionalBytes},
+        log, page, seq, time,
+    },
     column,
     segment::{DUE_TILES, Rewriter, find_person, index_step, indexed_logs, pack},
 };
@@ -22,6 +26,8 @@ pub const INDEX_STEP_RECORDS: u64 = 4_096;
 
 /// The number of ids in a statement that deletes stored data.
 const DELETED_AT_ONCE: usize = 64;
+/// The largest number of rows in a statement that replaces stored data.
+const REPLACED_AT_ONCE: usize = 64;
 
 /// Reads the personal parts of records, with keys that the database does not have.
 pub trait PersonIndex: Send + Sync {
@@ -154,6 +160,19 @@ pub trait RetentionStore: Send + Sync {
         id: Option<[u8; 32]>,
     ) -> BoxFuture<'_, Result<Vec<StoredToken>, StoreError>>;
 
+    /// Returns up to `limit` rows of stored data whose ids begin with these bytes, and that have not expired
+    /// at `now`. Those that expire last come first.
+    fn stored_under(
+        &self,
+        prefix: [u8; 2],
+        now: UnixTime,
+        limit: u16,
+    ) -> BoxFuture<'_, Result<Vec<StoredToken>, StoreError>>;
+
+    /// Saves stored data. Of all rows with one id, the first that expires last stays, so that writers need no
+    /// lock.
+    fn replace_stored(&self, rows: Vec<StoredToken>) -> BoxFuture<'_, Result<(), StoreError>>;
+
     /// Deletes the stored data with these ids.
     fn delete_stored<'a>(&'a self, ids: &'a [[u8; 32]]) -> BoxFuture<'a, Result<(), StoreError>>;
 
@@ -242,10 +261,45 @@ impl<B: Backend> RetentionStore for B {
         let text = "SELECT id, expires_at, sealed FROM stored_token \
              WHERE id > $1 AND length(id) = 32 ORDER BY id LIMIT 512";
         let values = vec![Bytes(id.map(Vec::from).unwrap_or_default())];
-        Box::pin(page(self, text, values, |(id, expires_at, sealed): (Vec<u8>, i64, _)| {
-            let expires_at = UnixTime::from_seconds(expires_at.cast_unsigned());
-            Ok(StoredToken { id: column::to_digest(&id)?, expires_at, sealed })
-        }))
+        Box::pin(page(self, text, values, read_stored))
+    }
+
+    fn stored_under(
+        &self,
+        prefix: [u8; 2],
+        now: UnixTime,
+        limit: u16,
+    ) -> BoxFuture<'_, Result<Vec<StoredToken>, StoreError>> {
+        // The sums keep the database from choosing the index of expiries, which has every row.
+        let text = "SELECT id, expires_at, sealed FROM stored_token \
+             WHERE id >= $1 AND id <= $2 AND length(id) = 32 AND expires_at + 0 >= $3 \
+             ORDER BY expires_at + 0 DESC LIMIT $4";
+        let last = [prefix.as_slice(), &[u8::MAX; 30]].concat();
+        let values = vec![Bytes(prefix.into()), Bytes(last), time(now), Number(limit.into())];
+        Box::pin(page(self, text, values, read_stored))
+    }
+
+    fn replace_stored(&self, mut rows: Vec<StoredToken>) -> BoxFuture<'_, Result<(), StoreError>> {
+        // PostgreSQL changes a row once in a statement, and nodes that lock in one order cannot deadlock.
+        rows.sort_by_key(|row| (row.id, Reverse(row.expires_at)));
+        rows.dedup_by_key(|row| row.id);
+        Box::pin(async move {
+            for rows in rows.chunks(REPLACED_AT_ONCE) {
+                // Empty rows fill the list, so that the database prepares only a few statements.
+                let places = rows.len().next_power_of_two();
+                let padded = rows.iter().map(Some).chain(std::iter::repeat(None)).take(places);
+                let values = padded.flat_map(|row| {
+                    [
+                        OptionalBytes(row.map(|row| row.id.into())),
+                        Optional(row.map(|row| column::from_time(row.expires_at))),
+                        OptionalBytes(row.map(|row| row.sealed.clone())),
+                    ]
+                });
+                let values: Vec<_> = values.collect();
+                self.change(AssertSqlSafe(replace_statement(places)), values).await?;
+            }
+            Ok(())
+        })
     }
 
     fn delete_stored<'a>(&'a self, ids: &'a [[u8; 32]]) -> BoxFuture<'a, Result<(), StoreError>> {
@@ -261,4 +315,22 @@ impl<B: Backend> RetentionStore for B {
             Ok(())
         })
     }
+}
+
+fn read_stored(
+    (id, expires_at, sealed): (Vec<u8>, i64, Vec<u8>),
+) -> Result<StoredToken, StoreError> {
+    let expires_at = UnixTime::from_seconds(expires_at.cast_unsigned());
+    Ok(StoredToken { id: column::to_digest(&id)?, expires_at, sealed })
+}
+
+fn replace_statement(rows: usize) -> String {
+    let row = |row: usize| format!("(${}, ${}, ${})", 3 * row + 1, 3 * row + 2, 3 * row + 3);
+    format!(
+        "INSERT INTO stored_token (id, expires_at, sealed) \
+         SELECT * FROM (VALUES {}) AS given WHERE column1 IS NOT NULL \
+         ON CONFLICT (id) DO UPDATE SET expires_at = excluded.expires_at, sealed = excluded.sealed \
+         WHERE stored_token.expires_at < excluded.expires_at",
+        (0..rows).map(row).collect::<Vec<_>>().join(", ")
+    )
 }

@@ -86,6 +86,34 @@ impl RetentionStore for Connection {
         refuse()
     }
 
+    fn stored_under(
+        &self,
+        prefix: [u8; 2],
+        now: UnixTime,
+        limit: u16,
+    ) -> Answer<'_, Vec<StoredToken>> {
+        self.transact(move |tables| {
+            let all = tables.stored_tokens.values();
+            let found = all.filter(|row| row.id.starts_with(&prefix) && row.expires_at >= now);
+            let mut found: Vec<_> = found.cloned().collect();
+            found.sort_by_key(|row| std::cmp::Reverse(row.expires_at));
+            found.truncate(limit.into());
+            Ok(found)
+        })
+    }
+
+    fn replace_stored(&self, rows: Vec<StoredToken>) -> Answer<'_, ()> {
+        self.change(move |tables| {
+            for row in rows {
+                let stored = tables.stored_tokens.get(&row.id);
+                if stored.is_none_or(|stored| stored.expires_at < row.expires_at) {
+                    tables.stored_tokens.insert(row.id, row);
+                }
+            }
+            Ok(())
+        })
+    }
+
     fn delete_stored(&self, _: &[[u8; 32]]) -> Answer<'_, ()> {
         refuse()
     }

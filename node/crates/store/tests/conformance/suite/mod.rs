@@ -101,6 +101,7 @@ cases! {
         false_times_erase_nothing_early,
         a_person_is_found_and_erased_while_records_are_packed,
         what_cannot_be_read_is_counted,
+        the_stored_data_that_expires_last_stays,
         stored_data_is_listed_and_deleted;
     indexing:
         a_search_opens_only_the_persons_parts_and_the_last_ones,

@@ -253,3 +253,25 @@ pub(super) async fn stored_data_is_listed_and_deleted(fixture: &Fixture) {
     assert_eq!(after(None).await, [storing(0).stored_tokens, storing(99).stored_tokens].concat());
     assert_eq!((after(Some([0; 32])).await.len(), after(Some([99; 32])).await.len()), (1, 0));
 }
+
+pub(super) async fn the_stored_data_that_expires_last_stays(fixture: &Fixture) {
+    let store = fixture.created().await;
+    let row = |id: u8, until: u8| exequatur_store::StoredToken {
+        id: std::array::from_fn(|place| if place < 2 { id / 100 } else { id }),
+        expires_at: at(until.into()),
+        sealed: vec![id, until],
+    };
+    let retention = store.retention();
+    retention.replace_stored((0..=200).map(|id| row(id, 5)).collect()).await.unwrap();
+    let equal = exequatur_store::StoredToken { sealed: vec![0], ..row(200, 5) };
+    let changes =
+        vec![row(100, 7), row(100, 9), row(100, 8), row(101, 4), row(102, 6), row(0, 9), equal];
+    retention.replace_stored(changes).await.unwrap();
+    let under = async |prefix, now, limit| {
+        retention.stored_under([prefix; 2], at(now), limit).await.unwrap()
+    };
+    assert_eq!(under(1, 6, 1_000).await, [row(100, 9), row(102, 6)]);
+    assert_eq!(under(1, 5, 1_000).await.len(), 100);
+    assert_eq!(under(1, 5, 1).await, [row(100, 9)]);
+    assert_eq!(under(2, 5, 1_000).await, [row(200, 5)]);
+}
