@@ -112,7 +112,7 @@ pub struct SubjectPage {
     pub records: Vec<SubjectRecord>,
     /// The number of refresh tokens, used ones too. Each is stored with the claims of its login.
     pub refresh_tokens: u64,
-    /// The number of other entries with claims: opaque and wrapped tokens, and chains of calls.
+    /// The number of other entries with claims: opaque and wrapped tokens, chains of calls, and sessions.
     pub stored_claims: u64,
     /// The content of the refresh tokens' entries and of the other ones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -167,6 +167,8 @@ pub enum StoredKind {
     Call,
     /// A service gets the claims of an opaque or wrapped token by introspection.
     Token,
+    /// A revocation or a refresh needs the start of a login session, or its newest claims.
+    Session,
 }
 
 /// What an erasure has done in one region. It has no list of the records, which would tie them together

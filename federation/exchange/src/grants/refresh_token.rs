@@ -1,6 +1,6 @@
 //! Refresh tokens (RFC 6749 section 6). They let a client obtain tokens for a user after the global
 //! token has expired, and while the provider is unavailable. Every rule is checked again on each
-//! use. A logout at the provider or in the region ends the login.
+//! use, on the [newest claims](crate::sessions::NewestClaims) of the session. A logout at the provider or in the region ends the login.
 //!
 //! A refresh token is valid once, and the response contains the next one. A client that missed the
 //! response can repeat the request within a minute and gets the same one. Later reuse, and reuse
@@ -24,7 +24,7 @@ use crate::{
     account::{AccountFacts, account_id},
     authorization::{Authorization, Origin},
     binding::{Confirmation, ProvedKey},
-    checks::{TokenTarget, requester},
+    checks::{TokenTarget, requester, scope},
     context::{IssueContext, LoginIds},
     grants::token_exchange::{self, Scopes},
     stored_login::{Continuation, EarlierUse, StoredLogin},
@@ -96,6 +96,7 @@ pub(crate) fn begin(
         made: context.now,
         next,
         unconfirmed_since: None,
+        newest: None,
     };
     Some(Continuation { refresh_token, login: Some(login) })
 }
@@ -129,12 +130,20 @@ pub(crate) fn refresh(
         details: login.details.as_deref().filter(|_| is_first),
         ..*context
     };
-    let scopes = if is_first && (!granted.is_empty() || login.details.is_some()) {
-        Scopes::Within(granted)
+    let granted = Some(granted.as_str())
+        .filter(|granted| is_first && (!granted.is_empty() || login.details.is_some()));
+    let mut token = if let Some(newest) = &login.newest {
+        // A newer token may have scopes that the login never had (RFC 6749 section 6).
+        let mut had = scope::carried_scopes(&resource.scopes, &subject);
+        had.retain(|name| granted.is_none_or(|granted| scope::is_named(name, granted)));
+        let had = had.join(" ");
+        newest.issue(context.policy, subject, now, |subject| {
+            token_exchange::issue_without_actor(context, resource, subject, Scopes::Within(&had))
+        })?
     } else {
-        Scopes::OfToken
+        let scopes = granted.map_or(Scopes::OfToken, Scopes::Within);
+        token_exchange::issue_without_actor(context, resource, subject, scopes)?
     };
-    let mut token = token_exchange::issue_without_actor(context, resource, subject, scopes)?;
     if let Origin::Exchange(exchanged) = &mut token.origin {
         exchanged.refreshed = true;
         exchanged.login_began = Some(login.began);
@@ -150,7 +159,7 @@ pub(crate) fn refresh(
     let login = used.is_none().then(|| {
         token.replays.push(login.used());
         let [next, _] = drawn.refresh_tokens.clone();
-        StoredLogin { made: now, next, unconfirmed_since, ..*login }
+        StoredLogin { made: now, next, unconfirmed_since, newest: None, ..*login }
     });
     token.continuation = Some(Continuation { refresh_token, login });
     Ok(token)

@@ -75,6 +75,12 @@ impl DigestKey {
         SessionDigest::from_fixed(self.digest("offline access", reader, session))
     }
 
+    /// Returns the digest of those tokens of a session that lack `auth_time`. Its revocation spares a new login
+    /// that keeps the id of the session, and does not show a reader of the ledger which session it is.
+    pub(crate) fn renewals(&self, session: SessionDigest) -> SessionDigest {
+        SessionDigest::from_fixed(FixedBytes(self.tag(&[b"renewals", &session.fixed().0])))
+    }
+
     /// Returns the digest for all logins of a person whose tokens name no session, for one reader.
     /// It differs from the digest of every named session.
     #[must_use]

@@ -1,6 +1,6 @@
 //! Stored data of tokens: the data that a token does not contain itself. It is encrypted and saved
 //! with the token's audit record, and decrypted for introspection and for refresh tokens. It never
-//! leaves the region.
+//! leaves the region. The [rows of sessions](exequatur_exchange::sessions) have the same form.
 //!
 //! The plaintext has a [`Stamp`], the persons that the data is about, and the data:
 //!
@@ -10,6 +10,7 @@
 //! ```
 
 mod lookups;
+mod replacements;
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,6 +19,7 @@ use exequatur_core::{region::RegionId, time::UnixTime};
 use exequatur_exchange::{
     authorization::Authorization,
     seal::{SealError, SealKeys, UnsealError},
+    sessions::{EndedPerson, SessionRow, SessionStart},
     stored_login::StoredLogin,
     stored_subject::StoredSubject,
     token::{OpaqueToken, UnsignedToken, presented_subject_id, stored_id, stored_subject_id},
@@ -31,7 +33,7 @@ use exequatur_store::{Store, StoreError, StoredToken};
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
-use self::lookups::Lookups;
+use self::{lookups::Lookups, replacements::Replacements};
 
 /// Encrypts, stores and finds the data of tokens.
 pub struct StoredTokens {
@@ -43,6 +45,7 @@ pub struct StoredTokens {
     /// Lookups for clients that exchange, refresh or revoke tokens. They are separate, so that
     /// questions about arbitrary tokens do not delay them.
     clients: Lookups,
+    sessions: Replacements,
 }
 
 /// Says when the login of stored data began, and of which region its user is. An erasure spares later logins,
@@ -108,6 +111,9 @@ pub enum LookupSender {
 /// The maximum time that a request waits for stored data. If the database hangs, requests that do
 /// not need it continue.
 const LOOK_MAX: Duration = Duration::from_secs(2);
+/// The number of rows among which the sessions of a person are looked for. It is the share of one bucket in
+/// 250 million rows.
+const BUCKET_ROWS_MAX: u16 = 4_096;
 
 /// An error while saving or reading the stored data of a token.
 #[derive(Debug, thiserror::Error)]
@@ -133,7 +139,14 @@ impl StoredTokens {
     /// Creates a store whose data is encrypted with the region's keys.
     #[must_use]
     pub const fn new(store: Arc<dyn Store>, keys: SealKeys, entropy: Arc<dyn Entropy>) -> Self {
-        Self { store, keys, entropy, strangers: Lookups::new(), clients: Lookups::new() }
+        Self {
+            store,
+            keys,
+            entropy,
+            strangers: Lookups::new(),
+            clients: Lookups::new(),
+            sessions: Replacements::new(),
+        }
     }
 
     /// Makes all lookups for strangers wait, as a slow database does.
@@ -188,11 +201,59 @@ impl StoredTokens {
         // The names are encrypted with the data, so that an erasure can find a person's rows, but a
         // reader of the database cannot.
         let stamp = Stamp::new(record.began(), record.guest_home());
-        let content = write_content(stamp, &record.persons(), members)?;
+        self.row(id, expires_at, &write_content(stamp, &record.persons(), members)?)
+    }
+
+    fn row(
+        &self,
+        id: [u8; 32],
+        expires_at: UnixTime,
+        content: &[u8],
+    ) -> Result<StoredToken, StoredTokenError> {
         // The id is bound to the ciphertext, so a writer of the database cannot move one token's
         // data to another token.
-        let sealed = self.keys.own.seal_stored(&id, draw(self.entropy.as_ref())?, &content)?;
+        let sealed = self.keys.own.seal_stored(&id, draw(self.entropy.as_ref())?, content)?;
         Ok(StoredToken { id, expires_at, sealed })
+    }
+
+    /// Saves the row of a session, unless another request has saved a later one.
+    ///
+    /// # Errors
+    /// The row cannot be encrypted, or the database fails or is late.
+    pub async fn save_session(&self, row: SessionRow) -> Result<(), StoredTokenError> {
+        let SessionRow { id, until, began, home, names, members } = row;
+        let stamp = Stamp::new(began, home.as_ref());
+        let row = self.row(id, until, &write_content(stamp, &names, &members)?)?;
+        let saved = within(LOOK_MAX, self.sessions.save(self.store.as_ref(), row)).await;
+        Ok(saved.map_err(|_| StoredTokenError::Late)??)
+    }
+
+    /// Returns the starts of a person's sessions, and whether these are all of them.
+    ///
+    /// # Errors
+    /// The database fails.
+    pub async fn find_starts(
+        &self,
+        person: &EndedPerson<'_>,
+        now: UnixTime,
+    ) -> Result<(Vec<SessionStart>, bool), StoredTokenError> {
+        let rows =
+            self.store.retention().stored_under(person.bucket(), now, BUCKET_ROWS_MAX).await?;
+        let name = person.name();
+        let mut are_all = rows.len() < usize::from(BUCKET_ROWS_MAX);
+        let mut starts = Vec::new();
+        for row in &rows {
+            let content = self.keys.own.open_stored(&row.id, &row.sealed);
+            match content.as_ref().ok().and_then(|content| StoredContent::read(content)) {
+                Some(StoredContent { names, json, .. }) if names.contains(&name) => {
+                    starts.extend(SessionStart::from_stored(&serde_json::from_slice(json)?));
+                }
+                Some(_) => {}
+                // It may be the person's, and must not hide the others.
+                None => are_all = false,
+            }
+        }
+        Ok((starts, are_all))
     }
 
     /// Returns the data stored under `id`, or `None` if there is none or it was deleted.

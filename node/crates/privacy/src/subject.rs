@@ -68,7 +68,9 @@ impl Custodian {
         for entry in &found.stored {
             match claims::kind(&entry.members) {
                 StoredKind::Login => page.refresh_tokens += 1,
-                StoredKind::Call | StoredKind::Token => page.stored_claims += 1,
+                StoredKind::Call | StoredKind::Token | StoredKind::Session => {
+                    page.stored_claims += 1
+                }
             }
         }
         if query.erases {

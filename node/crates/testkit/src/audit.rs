@@ -96,3 +96,17 @@ pub fn live_tokens(directory: &Path) -> Vec<IssuedToken> {
         tokens
     })
 }
+
+/// Deletes the stored data of tokens and sessions of a stopped node, and returns the number of rows.
+pub fn delete_stored_tokens(directory: &Path) -> usize {
+    let configured = configuration(directory);
+    let binding = log_binding(&configured.compiled.policy.region, node_id(&configured).unwrap());
+    runtime().block_on(async {
+        let store = open(&database(directory), &binding, OpenMode::Write).await.unwrap();
+        let rows = store.retention().stored_after(None).await.unwrap();
+        let ids: Vec<_> = rows.iter().map(|row| row.id).collect();
+        store.retention().delete_stored(&ids).await.unwrap();
+        store.close().await;
+        ids.len()
+    })
+}

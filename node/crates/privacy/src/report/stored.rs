@@ -20,6 +20,7 @@ pub(super) fn lines(stored: &[StoredClaims]) -> Vec<String> {
             StoredKind::Login => "to keep you logged in",
             StoredKind::Call => "so that a service can call another one for you",
             StoredKind::Token => "for a service that asks about your token",
+            StoredKind::Session => "so that your session ends or loses rights when it should",
         };
         groups.entry((entry.role, why)).or_default().push(entry);
     }

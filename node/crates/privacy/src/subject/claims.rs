@@ -3,6 +3,8 @@
 //! A report is sent by mail and kept in files, so it must contain nothing that grants access. A stored
 //! login has the next refresh token, and a provider may put tokens of its own into claims.
 
+use std::collections::BTreeMap;
+
 use exequatur_audit::StoredKind;
 use serde_json::{Map, Value};
 
@@ -24,6 +26,8 @@ pub(super) fn kind(members: &Map<String, Value>) -> StoredKind {
         StoredKind::Login
     } else if has(["party", "released"]) {
         StoredKind::Call
+    } else if has(["session", "kept_until"]) {
+        StoredKind::Session
     } else {
         StoredKind::Token
     }
@@ -43,10 +47,29 @@ pub(super) fn copy(members: &Map<String, Value>) -> Map<String, Value> {
             claims.retain(|name, _| !OF_TOKEN.contains(&name.as_str()));
             claims
         }
+        StoredKind::Session => {
+            let tokens = members.get("tokens").and_then(Value::as_array).into_iter().flatten();
+            // Applications may get different values of one claim, and the person gets them all.
+            let mut values = BTreeMap::<&String, Vec<Value>>::new();
+            for (name, value) in
+                tokens.filter_map(|token| token.get("claims")?.as_object()).flatten()
+            {
+                let known = values.entry(name).or_default();
+                if !known.contains(value) {
+                    known.push(value.clone());
+                }
+            }
+            let one_or_all = |all: Vec<Value>| match <[Value; 1]>::try_from(all) {
+                Ok([one]) => one,
+                Err(all) => all.into(),
+            };
+            values.into_iter().map(|(name, all)| (name.clone(), one_or_all(all))).collect()
+        }
     };
     let further: &[&str] = match kind {
         StoredKind::Login => &["client", "resource", "scope", "details"],
         StoredKind::Call => &["session", "acr", "auth_time", "amr"],
+        StoredKind::Session => &["session", "first_token"],
         StoredKind::Token => &[],
     };
     for name in further {
@@ -113,6 +136,19 @@ mod tests {
             "_claim_sources": { "src1": { "access_token": WITHHELD } },
         });
         assert_eq!(copy_of(&login), expected);
+    }
+
+    #[test]
+    fn a_session_gives_the_values_of_all_its_tokens() {
+        let tokens = json!([
+            { "application": "access a", "claims": { "name": "Ada", "rank": 1, "id_token": "x" } },
+            { "application": "access b", "claims": { "name": "Ada", "rank": 2 } },
+            { "application": "access c", "refused_for_all": true },
+        ]);
+        let session = json!({ "session": "s1", "kept_until": 9, "tokens": tokens });
+        let expected =
+            json!({ "session": "s1", "name": "Ada", "rank": [1, 2], "id_token": WITHHELD });
+        assert_eq!(copy_of(&session), expected);
     }
 
     #[test]

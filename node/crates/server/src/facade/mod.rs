@@ -21,6 +21,7 @@ mod pipeline;
 mod public;
 mod revoke;
 mod router;
+mod sessions;
 pub mod stack;
 mod state;
 #[cfg(test)]
@@ -38,6 +39,7 @@ pub(crate) use revoke::operator::RevokeError;
 pub use revoke::operator::{RequestedRevocation, RevocationEffect, RevocationReceipt};
 pub(crate) use router::ActiveFacade;
 pub use router::{router, stack_refusal_response};
+pub use sessions::EndedSessions;
 pub use state::{
     Facade,
     documents::{Documents, DocumentsError},

@@ -18,7 +18,7 @@ use exequatur_platform::{
 };
 use exequatur_policy::trust::Provider;
 use exequatur_revocation::{Draft, Outbox, SendOutcome, entries_abroad};
-use futures_util::future::join;
+use futures_util::future::{join, join_all};
 use tokio::time::Instant;
 
 use super::stand_in::{check_duty, is_for_home};
@@ -72,8 +72,9 @@ impl Notice<'_> {
         call.shared.revocations.current().check_room_for_provider(&self.revocations)?;
         let outbox = call.shared.outbox.as_ref().ok_or(refusal::NOT_FOUND)?;
         check_duty(call)?;
-        let abroad = self.remote_revocations(call, outbox).await?;
-        let draft = outbox.draft([self.revocations.as_slice(), &abroad].concat());
+        let (abroad, sessions) =
+            join(self.remote_revocations(call, outbox), self.session_revocations(call)).await;
+        let draft = outbox.draft([self.revocations.as_slice(), &abroad?, &sessions].concat());
         let draft = draft.map_err(internal_fault("draft the revocation"))?;
         let item = self.audit_item(call, &draft)?;
         // Save the record first: a repeated token must not cause another proposal.
@@ -116,6 +117,24 @@ impl Notice<'_> {
         // Another machine may have got the first request a moment ago.
         outbox.wait_for_other_nodes().await;
         Ok(call.shared.revocations.current().check_delivered(&self.revocations)?)
+    }
+
+    /// Returns the revocations of the sessions of the persons whose logins end.
+    async fn session_revocations(&self, call: &Call<'_>) -> Vec<Revoke> {
+        let found = self
+            .targets
+            .iter()
+            .map(|target| call.facade.end_sessions(target, &self.revocations, LOOK_MAX));
+        let mut all = Vec::new();
+        // Several events of one token may name the same person.
+        for revoke in join_all(found).await.into_iter().flatten().flat_map(|(ended, _)| ended) {
+            if !all.contains(&revoke) {
+                all.push(revoke);
+            }
+        }
+        // The person's logout matters more than these, and this region refuses the sessions without them.
+        let room = call.shared.revocations.current().check_room_for_provider(&all);
+        if room.is_ok() { all } else { Vec::new() }
     }
 
     /// Returns the revocations of the login's tokens that other regions accept: their entries in

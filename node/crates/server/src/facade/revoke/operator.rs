@@ -32,12 +32,15 @@ use tokio::time::Instant;
 use super::revocable::{RevocableText, find_revocable};
 use crate::facade::{
     lookup::SeenForgery,
+    sessions::EndedSessions,
     state::{Facade, SharedState},
 };
 
 /// The maximum time that an operator waits for the number of tokens that a revocation has ended.
 /// The revocation is already in force.
 const COUNT_MAX: Duration = Duration::from_secs(10);
+/// The maximum time for which the revocation of a person waits for the database to name their sessions.
+const SESSIONS_MAX: Duration = Duration::from_secs(1);
 
 /// A revocation that an operator requests. It has no `Debug`, because a value may be personal data.
 #[derive(Clone, Copy)]
@@ -98,6 +101,9 @@ pub struct RevocationEffect {
     /// another region, and a block stays behind.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lacked_claim: Option<String>,
+    /// The sessions that have ended with a person, if the provider may renew a token without `auth_time`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sessions: Option<EndedSessions>,
 }
 
 /// An error that prevented a revocation.
@@ -254,7 +260,10 @@ impl Facade {
         // A block needs a greater id than earlier blocks of its target, so that an earlier lift
         // does not end it.
         revocations.iter_mut().for_each(|revoke| *revoke = before.block(*revoke, wall));
-        let draft = outbox.draft(revocations.clone())?;
+        let (of_sessions, sessions) =
+            facade.end_sessions(&named, &revocations, SESSIONS_MAX).await.unzip();
+        let draft =
+            outbox.draft([revocations.clone(), of_sessions.unwrap_or_default()].concat())?;
         // If the ledger would refuse the revocation, the operator learns of it before anything is
         // recorded or in force.
         outbox.check(&draft).map_err(|objection| {
@@ -281,7 +290,8 @@ impl Facade {
         let effect = if is_lift || matches!(named, RevocationTarget::Rule(_)) {
             None
         } else {
-            Some(facade.effect(&named, &revocations, &before, store).await)
+            let effect = facade.effect(&named, &revocations, &before, store).await;
+            Some(RevocationEffect { sessions, ..effect })
         };
         Ok(RevocationReceipt { receipt: draft.receipt(), agreed, may_return, effect })
     }
@@ -381,6 +391,7 @@ impl Facade {
             served_here: self.served_homes(named),
             uncounted: self.other_sides(now),
             lacked_claim: revocation::lacked_claim(&self.policy, named).map(ToString::to_string),
+            sessions: None,
         }
     }
 

@@ -24,6 +24,7 @@ use exequatur_policy::{region_policy::RegionPolicy, trust::Provider};
 use exequatur_providers::IntrospectionError;
 use exequatur_verify::jose::{JwsError, UnverifiedJws, sha256};
 
+use super::sessions::add_newest_claims;
 use crate::facade::{
     call::{Call, audit_refusal},
     issuer_keys::{find_keys, issuer_keys},
@@ -151,11 +152,12 @@ pub(super) async fn gather_tokens(
         RequestedGrant::Own(_) => return Ok(PresentedTokens::Nothing),
         RequestedGrant::Refresh(_) => {
             let login = find_login(call.facade, form.required("refresh_token")?).await?;
-            let Some(login) = login else {
+            let Some(mut login) = login else {
                 return Ok(PresentedTokens::Login(None, None, AccountFacts::NotAsked));
             };
             let account = check_account(call, &client.client().id, &login).await?;
             let used = earlier_use(call, &login).await?;
+            add_newest_claims(call, &mut login).await?;
             return Ok(PresentedTokens::Login(Some(Box::new(login)), used, account));
         }
     }
@@ -286,6 +288,9 @@ async fn gather_token(
 fn introspection_refusal(error: &IntrospectionError) -> RequestRefusal {
     match error {
         IntrospectionError::Busy => RequestRefusal::because(refusal::ISSUER_SILENT, error),
+        IntrospectionError::Fetch(_) | IntrospectionError::NoAnswer(_) if error.exceeds_limit() => {
+            refusal::SUBJECT_TOKEN_TOO_LARGE.because(error.to_string()).disclosed().into()
+        }
         IntrospectionError::Fetch(_) | IntrospectionError::NoAnswer(_) => {
             refusal::ISSUER_SILENT.into()
         }

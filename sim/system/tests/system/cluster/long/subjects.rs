@@ -85,7 +85,8 @@ fn check_report(world: &World) {
     assert!(said.err.contains("former home regions"), "{}", said.err);
     let report = said.done();
     for part in [
-        "It has 2 records, 1 refresh token, the stored claims of 0 tokens",
+        "It has 2 records, 1 refresh token, the stored claims of 1 token",
+        "Stored so that your session ends or loses rights when it should",
         "1 token for us-east, requested by orders-gateway",
         "purpose: support; legal basis: standard contractual clauses",
         "It has 2 records, 0 refresh tokens, the stored claims of 1 token",
