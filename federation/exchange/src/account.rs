@@ -38,10 +38,12 @@ pub enum AccountFacts {
     Active,
     /// The API's last answer was another.
     Absent(Absence),
-    /// The API gives no answer, since this time as far as the node knows.
+    /// The API is down, since this time as far as the node knows.
     Unanswered(UnixTime),
-    /// The node has more refreshes than it can ask the API about in time.
+    /// The node or the API has more requests than it can answer in time.
     Overloaded,
+    /// The request about this account has failed, and the API is not known to be down.
+    Failed,
 }
 
 /// An account about which a user API must be asked. It has no `Debug`, because it names a user.
@@ -165,9 +167,13 @@ impl AccountFacts {
             // `outage_max` is for a provider that is down. Otherwise anybody who causes enough load could
             // keep the login of a user who has left.
             Self::Overloaded => {
-                let cause =
-                    format!("too many refreshes wait for the user API of `{}`", provider.name);
+                let cause = format!("the user API of `{}` has too many requests", provider.name);
                 return Err(refusal::OVERLOADED.because(cause));
+            }
+            // A user can cause this too, for example with a profile that is too large to be read.
+            Self::Failed => {
+                let cause = format!("the user API of `{}` fails for this account", provider.name);
+                return Err(refusal::USER_API_UNAVAILABLE.because(cause));
             }
         };
         // The node's own time begins anew at a restart, so the earlier of the two counts.

@@ -1,13 +1,13 @@
 //! Asks a provider whether the accounts of its users are still enabled.
 //!
-//! Refreshes of one user share one request and its answer. A request for the control account runs in the
-//! background, and tells an outage from the fault of one request. During an outage no refresh waits for
-//! the API, and the API gets no load. An account that is disabled or missing is compared with the control
-//! account, and [`Absences`] decides whether its user has left.
+//! Refreshes of one user share one request and its answer. An account that is disabled or missing is
+//! compared with the control account, and [`Absences`] decides whether its user has left.
 //!
-//! Refreshes continue during an outage, so the node's own overload must not count as one. A refresh for
-//! which the node has no room or no time left is refused.
+//! Refreshes continue during an outage, so nothing that a user can cause may count as one. A question
+//! without an answer refuses its refresh, unless the request for the control account fails too, and
+//! [`Load`] rules out an overload. During an outage no refresh waits for the API, and the API gets no load.
 
+mod load;
 mod requests;
 #[cfg(test)]
 mod tests;
@@ -16,10 +16,7 @@ use std::{
     convert::Infallible,
     num::NonZeroUsize,
     path::Path,
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -36,23 +33,27 @@ use exequatur_policy::{
 use exequatur_verify::jose::sha256;
 use lru::LruCache;
 use tokio::{
-    sync::{Notify, OnceCell, Semaphore},
+    sync::{Mutex as AsyncMutex, Notify, OnceCell, Semaphore},
     time::Instant,
 };
 
-use self::requests::{ApiFault, Doubt, Requests};
+use self::{
+    load::Load,
+    requests::{ApiFault, Doubt, Requests},
+};
 use crate::{DocumentFetcher, FetchError};
 
-/// The longest time for which a refresh waits, for all the requests that its answer needs.
+/// The longest time for which a question waits for its turn, and then for all the requests that its answer
+/// needs. With one deadline for both, a long queue would send requests only to give them up at once.
 const WAIT_MAX: Duration = Duration::from_secs(3);
-/// The maximum number of simultaneous requests to one API.
-const QUESTIONS_MAX: usize = 16;
+/// The longest time for which a refresh waits in all. It covers one failed question and a control request.
+const REFRESH_WAIT_MAX: Duration = Duration::from_secs(7);
 /// The number of refreshes that wait for one API. Each takes a place among the node's requests in flight,
 /// and exchanges need the others.
 const WAITING_MAX: usize = 256;
 /// The number of users whose answers are kept, in about 50 MiB.
 const ANSWERS_MAX: NonZeroUsize = NonZeroUsize::new(262_144).unwrap();
-/// The longest time after which a failed request, or one about an absent user, is sent again.
+/// The longest time after which a request in an outage, or one about an absent user, is sent again.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 /// The pause after a control request. It is the whole interval during an outage.
 const CHECK_PAUSE: Duration = Duration::from_secs(5);
@@ -72,15 +73,14 @@ pub struct UserApiClient {
     health: Mutex<ApiHealth>,
     /// Signals that a question has failed.
     suspect: Notify,
-    questions: Semaphore,
     waiting: Semaphore,
-    /// The number of questions to which the API has responded. It shows whether the queue moves.
-    responses: AtomicU64,
+    /// Lets failed questions share one control request.
+    checking: AsyncMutex<()>,
 }
 
 #[derive(Clone, Copy)]
 struct Answer {
-    /// `None` if the API gave none.
+    /// `None` in an outage.
     facts: Option<AccountFacts>,
     /// The end of its use, on the monotonic clock.
     until: Duration,
@@ -90,8 +90,7 @@ struct Answer {
 
 #[derive(Default)]
 struct ApiHealth {
-    /// The time since which the control request fails, and its last fault.
-    outage: Option<(UnixTime, ApiFault)>,
+    outage: Option<Outage>,
     /// The number of outages that have ended.
     recoveries: u64,
     /// The last failed question about a user, on the monotonic clock.
@@ -100,6 +99,16 @@ struct ApiHealth {
     control_doubt: Option<Doubt>,
     /// The last doubt about a user's answer, on the monotonic clock.
     doubt: Option<(Duration, Doubt)>,
+}
+
+/// The failure of the control request.
+struct Outage {
+    /// The time since which it fails.
+    since: UnixTime,
+    /// Its last fault.
+    fault: ApiFault,
+    /// True if the API was [calm](Load::is_calm) when that request began.
+    was_calm: bool,
 }
 
 impl UserApiClient {
@@ -124,14 +133,14 @@ impl UserApiClient {
                 fetch,
                 clock,
                 access: None.into(),
+                load: Load::default(),
             },
             answers: Mutex::new(LruCache::sparse(ANSWERS_MAX)),
             absences: Mutex::default(),
             health: Mutex::default(),
             suspect: Notify::new(),
-            questions: Semaphore::new(QUESTIONS_MAX),
             waiting: Semaphore::new(WAITING_MAX),
-            responses: AtomicU64::new(0),
+            checking: AsyncMutex::default(),
         }
     }
 
@@ -150,18 +159,18 @@ impl UserApiClient {
         count: impl FnOnce(&'static str),
     ) -> AccountFacts {
         let question = self.question(account);
-        let mut is_overloaded = false;
+        let mut refused = None;
         if !question.initialized() && !self.is_down() {
             if let Ok(_place) = self.waiting.try_acquire() {
                 // Most refreshes find an answer, and their futures need no room for the request.
                 question.get_or_init(|| Box::pin(self.answer(account, count))).await;
             } else {
                 self.note_failure(ApiFault::Busy);
-                is_overloaded = true;
+                refused = Some(AccountFacts::Overloaded);
             }
         }
         match question.get().and_then(|answer| answer.facts) {
-            Some(AccountFacts::Overloaded) => is_overloaded = true,
+            facts @ Some(AccountFacts::Overloaded | AccountFacts::Failed) => refused = facts,
             Some(facts) => return facts,
             None => {}
         }
@@ -169,12 +178,12 @@ impl UserApiClient {
         if let Some(absence) = lock(&self.absences).note_silence(api, &key(account), clock.now()) {
             return AccountFacts::Absent(absence);
         }
-        if is_overloaded {
-            return AccountFacts::Overloaded;
+        if let Some(refused) = refused {
+            return refused;
         }
         // The caller tolerates an outage only for a limited time, which counts from the outage's
         // beginning.
-        let since = lock(&self.health).outage.as_ref().map(|(since, _)| *since);
+        let since = lock(&self.health).outage.as_ref().map(|outage| outage.since);
         AccountFacts::Unanswered(since.unwrap_or_else(|| clock.now()))
     }
 
@@ -192,14 +201,20 @@ impl UserApiClient {
     /// Sends the control request, and notes whether the API has an outage.
     pub async fn check(&self) {
         let now = self.requests.clock.now();
+        let was_calm = self.requests.load.is_calm();
         let outcome = in_time(WAIT_MAX, self.requests.check_control(None)).await;
         let mut health = lock(&self.health);
         health.control_doubt = outcome.clone().unwrap_or_default();
         match (outcome, health.outage.take()) {
+            (Err(fault @ ApiFault::Throttled), earlier) => {
+                health.recoveries += u64::from(earlier.is_some());
+                health.failure = Some((self.requests.clock.monotonic(), fault));
+            }
             (Err(fault), earlier) => {
                 // The outage keeps the time of its first failure, or it would never reach
                 // `outage_max`.
-                health.outage = Some((earlier.map_or(now, |(since, _)| since), fault));
+                let since = earlier.map_or(now, |outage| outage.since);
+                health.outage = Some(Outage { since, fault, was_calm });
             }
             (Ok(_), Some(_)) => {
                 health.recoveries += 1;
@@ -271,21 +286,20 @@ impl UserApiClient {
             .failure
             .as_ref()
             .filter(|(at, _)| clock.monotonic().saturating_sub(*at) < self.quiet_time());
-        let (extent, fault) = match (&health.outage, recent) {
-            (Some((_, fault)), _) => ("fails", fault),
-            (None, Some((_, fault @ ApiFault::Busy))) => {
-                return Some(format!(
-                    "the user API of {} is not asked about some users: {fault}. Their refreshes get 503",
-                    self.name
-                ));
+        let goes_on = format!("continue for {}, and then get 503", api.outage_max);
+        let (extent, fault, effect) = match (&health.outage, recent.map(|(_, fault)| fault)) {
+            (Some(Outage { fault, .. }), _) => {
+                ("fails", fault, format!("While it answers no request, refreshes {goes_on}"))
             }
-            (None, Some((_, fault))) => ("has failed for some users", fault),
+            (None, Some(fault @ ApiFault::DirectoryDown(_))) => {
+                ("has failed for some users", fault, format!("Their refreshes {goes_on}"))
+            }
+            (None, Some(fault)) => {
+                ("has not answered for some users", fault, "Their refreshes get 503".to_owned())
+            }
             (None, None) => return None,
         };
-        Some(format!(
-            "the user API of {} {extent}: {fault}. Refreshes without an answer continue for {}, and then get 503",
-            self.name, api.outage_max
-        ))
+        Some(format!("the user API of {} {extent}: {fault}. {effect}", self.name))
     }
 
     /// Returns whether the refreshes of many users are refused, for a long outage or for too many
@@ -293,25 +307,24 @@ impl UserApiClient {
     #[must_use]
     pub fn refuses_refreshes(&self) -> bool {
         let Requests { api, clock, .. } = &self.requests;
-        let since = lock(&self.health).outage.as_ref().map(|(since, _)| *since);
+        let since = lock(&self.health).outage.as_ref().map(|outage| outage.since);
         since.is_some_and(|since| since.plus(api.outage_max) <= clock.now())
             || lock(&self.absences).is_held()
     }
 
-    /// Returns whether requests about users would fail. If only the control account is not found,
-    /// the API can still say who is disabled.
+    /// Returns the fault of the control request, unless load may have caused it.
+    fn proven_outage(&self) -> Option<ApiFault> {
+        let is_calm = self.requests.load.is_calm();
+        let health = lock(&self.health);
+        let Outage { fault, was_calm, .. } = health.outage.as_ref()?;
+        (fault.is_certain() || *was_calm && is_calm).then(|| fault.clone())
+    }
+
+    /// Returns whether requests about users would fail. If only the control account fails, the API can
+    /// still say who is disabled.
     fn is_down(&self) -> bool {
-        lock(&self.health).outage.as_ref().is_some_and(|(_, fault)| {
-            matches!(
-                fault,
-                ApiFault::Fetch(_)
-                    | ApiFault::Forbidden(401, ..)
-                    | ApiFault::Rehearsal
-                    | ApiFault::Secret(_)
-                    | ApiFault::Throttled
-                    | ApiFault::TokenEndpoint(_)
-            )
-        })
+        self.requests.load.is_stalled()
+            && self.proven_outage().is_some_and(|fault| fault.is_silence())
     }
 
     /// Returns the question about an account: one with an answer that counts, or an open one.
@@ -342,11 +355,22 @@ impl UserApiClient {
 
     async fn answer(&self, account: &Account<'_>, count: impl FnOnce(&'static str)) -> Answer {
         let Requests { api, clock, .. } = &self.requests;
-        let asked = clock.monotonic();
+        let (asked, began) = (clock.monotonic(), Instant::now());
         let recoveries = lock(&self.health).recoveries;
-        let found = self.find_or_refuse(account).await;
-        let is_overload = found == Err(ApiFault::Busy);
-        let found = found.map_err(|fault| self.note_failure(fault)).ok();
+        let (found, refused) = match self.find(account).await {
+            Ok(found) => (Some(found), None),
+            Err(fault) => {
+                let left = REFRESH_WAIT_MAX.saturating_sub(began.elapsed());
+                let is_outage = within(left, self.is_outage(&fault)).await.unwrap_or(false);
+                let refused = if fault.is_overload() {
+                    AccountFacts::Overloaded
+                } else {
+                    AccountFacts::Failed
+                };
+                self.note_failure(fault);
+                (None, (!is_outage).then_some(refused))
+            }
+        };
         count(match found.map(|(state, _)| state) {
             Some(AccountState::Active) => "active",
             Some(AccountState::Disabled) => "disabled",
@@ -355,9 +379,9 @@ impl UserApiClient {
             Some(AccountState::Unmatched) => "unmatched",
             None => "failed",
         });
-        if is_overload {
+        if refused.is_some() {
             // Only the refreshes that already wait get this answer. The next one asks again.
-            return Answer { facts: Some(AccountFacts::Overloaded), until: asked, recoveries };
+            return Answer { facts: refused, until: asked, recoveries };
         }
         let facts = found.map(|(state, is_credible)| {
             lock(&self.absences).note(api, key(account), state, is_credible, clock.now())
@@ -374,35 +398,39 @@ impl UserApiClient {
         Answer { facts, until: asked + kept, recoveries }
     }
 
-    /// Calls [`Self::find`], and tells a lack of time in the queue from the API's silence.
-    async fn find_or_refuse(
-        &self,
-        account: &Account<'_>,
-    ) -> Result<(AccountState, bool), ApiFault> {
-        let is_queued = self.questions.available_permits() == 0;
-        let responses = self.responses.load(Ordering::Relaxed);
-        match self.find(account).await {
-            // The queue has used a part of the time, and the API has responded meanwhile. So it works, but
-            // is too slow for the load. If it hangs, the queue does not move.
-            Err(ApiFault::Fetch(FetchError::Deadline { .. }))
-                if is_queued && self.responses.load(Ordering::Relaxed) != responses =>
-            {
-                Err(ApiFault::Busy)
-            }
-            outcome => outcome,
+    /// Returns whether an outage is the cause of a question's fault. It sends a control request if that
+    /// can decide it, so that the first refresh of an outage need not wait for the background task.
+    async fn is_outage(&self, fault: &ApiFault) -> bool {
+        if matches!(fault, ApiFault::Busy) {
+            // The outage may have been found while the question waited.
+            return self.is_down();
         }
+        if matches!(fault, ApiFault::DirectoryDown(_)) {
+            return true;
+        }
+        let _alone = self.checking.lock().await;
+        if !fault.is_certain() && !self.requests.load.is_calm() {
+            return false;
+        }
+        if self.proven_outage().is_none() {
+            self.check().await;
+        }
+        self.proven_outage().is_some()
     }
 
     /// Returns the state of an account, and whether the control account makes an absence credible.
     async fn find(&self, account: &Account<'_>) -> Result<(AccountState, bool), ApiFault> {
+        let turn = within(WAIT_MAX, self.requests.load.turn()).await.map_err(|_| ApiFault::Busy)?;
+        let found = self.find_in_turn(account).await;
+        if found.as_ref().is_err_and(ApiFault::is_silence) {
+            turn.stall();
+        }
+        found
+    }
+
+    async fn find_in_turn(&self, account: &Account<'_>) -> Result<(AccountState, bool), ApiFault> {
         let began = Instant::now();
-        let (_turn, report) = in_time(WAIT_MAX, async {
-            let turn = self.questions.acquire().await;
-            let report = self.requests.account(account.id, account.ldap_id).await;
-            self.responses.fetch_add(1, Ordering::Relaxed);
-            Ok((turn, report?))
-        })
-        .await?;
+        let report = in_time(WAIT_MAX, self.requests.user(account.id, account.ldap_id)).await?;
         if matches!(report.state, AccountState::Active | AccountState::Locked) {
             // A service account is in no directory. Operators should learn that before a user leaves.
             if let Some(directory) = report.directory

@@ -9,9 +9,10 @@ use exequatur_policy::user_api::{
 use exequatur_verify::jose::{UnverifiedJws, parse_object};
 use http::HeaderValue;
 use serde_json::Value;
-use tokio::sync::Mutex;
+use tokio::{sync::Mutex, time::Instant};
 use zeroize::Zeroizing;
 
+use super::load::Load;
 use crate::{
     DocumentFetcher, FetchError, FetchRequest, RemoteUrl, ServerReason, credentials::Credentials,
     egress::read_secret,
@@ -37,6 +38,11 @@ pub(super) enum ApiFault {
          deleted: check `token_endpoint`, or set `control_user`"
     )]
     ControlUnknown,
+    #[error(
+        "Keycloak cannot search the directory of the user federation provider `{0}`: repair that \
+         connection"
+    )]
+    DirectoryDown(String),
     #[error("{0}: check `url` and the provider")]
     Fetch(FetchError),
     #[error("it refuses the credential with status {0}{1}: the credential needs {2}")]
@@ -53,8 +59,52 @@ pub(super) enum ApiFault {
     Throttled,
     #[error("the token endpoint: {0}: check `token_endpoint`, `client_id` and `secret_file`")]
     TokenEndpoint(String),
+    #[error("the token endpoint: {0}: check `token_endpoint`, `client_id` and `secret_file`")]
+    TokenFetch(FetchError),
     #[error(transparent)]
     Unreadable(#[from] UnreadableAccount),
+}
+
+impl ApiFault {
+    /// Returns whether no load can cause the fault. Servers and their firewalls turn the excess away with
+    /// nearly any status, so this lists what they cannot do.
+    pub(super) const fn is_certain(&self) -> bool {
+        matches!(
+            self,
+            Self::ControlNotFound
+                | Self::ControlUnknown
+                | Self::Fetch(FetchError::ConnectionRefused)
+                | Self::Rehearsal
+                | Self::Secret(_)
+                | Self::TokenFetch(FetchError::ConnectionRefused)
+        )
+    }
+
+    /// Returns whether load is the usual cause of the fault.
+    pub(super) const fn is_overload(&self) -> bool {
+        matches!(
+            self,
+            Self::Busy
+                | Self::Throttled
+                | Self::Fetch(
+                    FetchError::Deadline { .. } | FetchError::Status { status: 502..=504, .. }
+                )
+        )
+    }
+
+    /// Returns whether a request has got no response that could be an answer. If the control request has
+    /// such a fault, those about users would have it too.
+    pub(super) const fn is_silence(&self) -> bool {
+        matches!(
+            self,
+            Self::Fetch(_)
+                | Self::Forbidden(..)
+                | Self::Rehearsal
+                | Self::Secret(_)
+                | Self::TokenEndpoint(_)
+                | Self::TokenFetch(_)
+        )
+    }
 }
 
 /// The reason why an answer "disabled" or "not found" may come from a fault, with the next step.
@@ -72,14 +122,11 @@ pub(super) enum Doubt {
     ControlElsewhere(String),
     #[error("the request for the control account fails: {0}")]
     ControlFails(ApiFault),
-    #[error(
-        "Keycloak cannot search the directory of the user federation provider `{0}`: repair that \
-         connection"
-    )]
+    #[error("{}", ApiFault::DirectoryDown(.0.clone()))]
     DirectoryDown(String),
 }
 
-/// Sends the requests. It keeps nothing but its access token.
+/// Sends the requests. It keeps nothing of their answers but its access token.
 pub(super) struct Requests {
     pub(super) api: UserApi,
     /// The provider's issuer and its aliases.
@@ -89,6 +136,7 @@ pub(super) struct Requests {
     pub(super) fetch: Arc<dyn DocumentFetcher>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) access: Mutex<Option<Access>>,
+    pub(super) load: Load,
 }
 
 #[derive(Clone)]
@@ -101,16 +149,32 @@ pub(super) struct Access {
 
 impl Requests {
     /// Asks about one account.
-    pub(super) async fn account(
-        &self,
-        id: &str,
-        ldap_id: Option<&str>,
-    ) -> Result<AccountReport, ApiFault> {
+    async fn account(&self, id: &str, ldap_id: Option<&str>) -> Result<AccountReport, ApiFault> {
         match self.request(id, ldap_id).await {
             // The provider may have ended the access token early, as with a new key.
             Err(ApiFault::Forbidden(401, ..)) => self.request(id, ldap_id).await,
             outcome => outcome,
         }
+    }
+
+    /// Asks about a user. Keycloak fails with status 500 for the users of a directory that is down, unless
+    /// it has imported them.
+    pub(super) async fn user(
+        &self,
+        id: &str,
+        ldap_id: Option<&str>,
+    ) -> Result<AccountReport, ApiFault> {
+        let has_failed = |outcome: &Result<AccountReport, ApiFault>| {
+            matches!(outcome, Err(ApiFault::Fetch(FetchError::Status { status: 500, .. })))
+        };
+        let outcome = self.account(id, ldap_id).await;
+        if has_failed(&outcome)
+            && let Some(directory) = self.api.not_found(id).directory
+            && has_failed(&self.search(&directory).await)
+        {
+            return Err(ApiFault::DirectoryDown(directory));
+        }
+        outcome
     }
 
     /// Checks that the API can report an enabled account, and for a user of a `directory` an account of
@@ -155,7 +219,7 @@ impl Requests {
     /// then fails with status 500.
     async fn check_directory(&self, directory: Option<&str>) -> Option<Doubt> {
         let directory = directory?;
-        match self.account(&format!("f:{directory}:{NO_USER}"), None).await {
+        match self.search(directory).await {
             // An imported user with that name has another id.
             Ok(_) | Err(ApiFault::Unreadable(_)) => None,
             Err(ApiFault::Fetch(_)) => Some(Doubt::DirectoryDown(directory.to_owned())),
@@ -163,7 +227,22 @@ impl Requests {
         }
     }
 
+    /// Makes Keycloak look for a name in a directory.
+    async fn search(&self, directory: &str) -> Result<AccountReport, ApiFault> {
+        self.account(&format!("f:{directory}:{NO_USER}"), None).await
+    }
+
     async fn request(&self, id: &str, ldap_id: Option<&str>) -> Result<AccountReport, ApiFault> {
+        let began = Instant::now();
+        let outcome = self.send(id, ldap_id).await;
+        // A server that limits the rate is up.
+        if matches!(outcome, Ok(_) | Err(ApiFault::Throttled | ApiFault::Unreadable(_))) {
+            self.load.note_answer(began.elapsed());
+        }
+        outcome
+    }
+
+    async fn send(&self, id: &str, ldap_id: Option<&str>) -> Result<AccountReport, ApiFault> {
         let url = self.api.account_url(id).map_err(|_| ApiFault::Url)?;
         let authorization = self.access().await?.authorization;
         match self.fetch.fetch(&url, FetchRequest::AuthorizedGet(authorization.clone())).await {
@@ -237,7 +316,7 @@ impl Requests {
         if let Err(FetchError::Status { status: 429, .. }) = answer {
             return Err(ApiFault::Throttled);
         }
-        let answer = parse_object(&answer.map_err(|error| failed(&error))?).unwrap_or_default();
+        let answer = parse_object(&answer.map_err(ApiFault::TokenFetch)?).unwrap_or_default();
         let token = answer.get("access_token").and_then(Value::as_str);
         let token = token.ok_or_else(|| failed(&"the answer has no `access_token`"))?;
         let lifetime = answer.get("expires_in").and_then(Value::as_u64).map(Duration::from_secs);

@@ -1,3 +1,5 @@
+mod overload;
+
 use exequatur_fixtures::{jwt::Jwt, keys::Key, region::RegionFiles};
 use exequatur_platform::{clock::testing::HandClock, private_file};
 use futures_util::future::join_all;
@@ -71,7 +73,10 @@ impl Bench {
         match self.facts(id).await {
             AccountFacts::Active => Some(Active),
             AccountFacts::Absent(absence) => Some(absence.state),
-            AccountFacts::NotAsked | AccountFacts::Unanswered(_) | AccountFacts::Overloaded => None,
+            AccountFacts::NotAsked
+            | AccountFacts::Unanswered(_)
+            | AccountFacts::Overloaded
+            | AccountFacts::Failed => None,
         }
     }
 
@@ -318,7 +323,8 @@ async fn a_refused_token_is_replaced_and_the_fault_names_the_right() {
     let bench = Bench::keycloak(ISSUER);
     bench.pages.fail(&url("ada"), FetchError::status(401));
     assert_eq!(bench.state("ada").await, None);
-    assert_eq!(bench.asked(TOKENS), 2);
+    assert_eq!(bench.asked(&url("ada")), 2);
+    assert_eq!(bench.asked(TOKENS), 3, "the third one is for the control request");
     assert!(bench.client.fault().unwrap().contains("`view-users`"));
 }
 
@@ -426,14 +432,4 @@ async fn more_refreshes_than_a_working_api_can_answer_are_no_outage() {
             assert_eq!(bench.state(&ids[refused]).await, Some(state));
         }
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_queue_in_front_of_an_api_that_hangs_is_an_outage() {
-    let bench = Bench::keycloak(ISSUER);
-    bench.client.check().await;
-    bench.pages.delay(10 * WAIT_MAX);
-    let ids: Vec<String> = (0..4 * QUESTIONS_MAX).map(|user| format!("user-{user}")).collect();
-    let all = join_all(ids.iter().map(|id| bench.facts(id))).await;
-    assert_eq!(all, vec![AccountFacts::Unanswered(bench.clock.now()); ids.len()]);
 }
