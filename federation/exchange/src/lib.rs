@@ -8,8 +8,9 @@
 //! | [`requested_grant`], [`grants`] | one file for each grant type |
 //! | `issue`, `conditions`, `sealing` | the steps that build a token |
 //! | [`account`] | whether the user of a stored login has left |
+//! | [`sessions`] | the start and the newest claims of a provider's sessions |
 //! | [`authorization`], [`stored_login`], [`stored_subject`] | the results of a grant |
-//! | [`checks`], [`failover`] | the checks that grants share |
+//! | [`checks`], [`failover`], [`withdrawal`] | the checks that grants share |
 //! | [`context`], [`request`] | the input of a grant |
 //! | [`authenticate`], [`verified`], [`foreign`], [`forgery`], [`revocation`] | clients, presented tokens, and what is revoked |
 //! | [`token`], [`seal`], [`binding`], [`single_use`] | the parts of a token |
@@ -48,6 +49,7 @@ pub mod revocation;
 pub mod rollout_subject;
 pub mod seal;
 mod sealing;
+pub mod sessions;
 pub mod signals;
 pub mod signature_cache;
 mod signing_input;
@@ -56,3 +58,4 @@ pub mod stored_login;
 pub mod stored_subject;
 pub mod token;
 pub mod verified;
+pub mod withdrawal;

@@ -3,10 +3,11 @@
 
 use exequatur_core::{
     refusal::{self, Hint, Refusal},
+    region::RegionNumber,
     time::{Ttl, UnixTime},
 };
 use exequatur_ledger::{
-    revocation::{Login, RevocationStatus},
+    revocation::{Login, RevocationStatus, RevocationView},
     trailer::{Ancestor, LoginTime, RuleReference},
 };
 use exequatur_policy::{
@@ -18,8 +19,10 @@ use crate::{
     checks::{Crossing, acting::ActingParty},
     context::IssueContext,
     party::{Identity, digests},
+    seal::SealKeys,
     token::RegionalToken,
     verified::AdmittedToken,
+    withdrawal::withdrawal,
 };
 
 /// Clock slack for a login of which only the token's issue time is known, because the provider
@@ -68,6 +71,9 @@ pub(crate) fn check_token(
         let text = "the client that got the token, or one before it, is no longer registered";
         return Err(refusal::SUBJECT_TOKEN_REVOKED.because(text));
     }
+    if let Some(cause) = withdrawal(policy, token) {
+        return Err(refusal::SUBJECT_TOKEN_REVOKED.because(cause));
+    }
     if revocations.is_revoked(&revocable, now) {
         let text = "the token, a token before it in the chain, or the client of one is revoked";
         return Err(refusal::SUBJECT_TOKEN_REVOKED.because(text));
@@ -87,6 +93,36 @@ pub(crate) fn has_registered_clients(
             || policy.client_numbers.contains(&ancestor.client.number)
     };
     policy.clients.contains_key(&ClientId::new(client_id)) && ancestors.iter().all(is_registered)
+}
+
+/// Checks that a person's logins have not ended since a session of theirs `began`.
+pub(crate) fn check_person(
+    keys: &SealKeys,
+    revocations: &RevocationView,
+    here: RegionNumber,
+    person: &Identity<'_>,
+    began: UnixTime,
+    now: UnixTime,
+) -> Result<(), Refusal> {
+    let seconds = began.seconds().try_into().unwrap_or_default();
+    let asked = keys.digest.all().map(|key| {
+        let login = Login {
+            subject: Some((here, key.subject(here, &person.subject).fixed())),
+            session: None,
+            names_session: false,
+            authenticated: began,
+            // With slack, a login just after a cut-off would be refused for as long as its session lasts.
+            clock_slack: Ttl::from_seconds(0),
+            time: LoginTime { seconds, dates_session: false },
+        };
+        revocations.login(&login, now)
+    });
+    match asked.max().unwrap_or(RevocationStatus::Free) {
+        RevocationStatus::Free => Ok(()),
+        RevocationStatus::Undecided => Err(refusal::REVOCATION_UNDECIDED.into()),
+        RevocationStatus::Blocked => Err(refusal::SUBJECT_BLOCKED.into()),
+        RevocationStatus::LoggedOut => Err(login_revoked()),
+    }
 }
 
 /// Returns the refusal of a login that has ended. The user can log in again.
@@ -170,13 +206,24 @@ fn login_status(
             time,
         };
         let status = |login: Login| context.revocations.login(&login, context.now);
-        let Some((renewal, value)) = renewal.zip(identity.session) else { return status(login) };
+        // Without the time of the login, a renewed token is later than the revocation of its person. That
+        // revocation therefore names the person's sessions too.
+        let renewed =
+            session.filter(|_| !time.dates_session).map_or(RevocationStatus::Free, |session| {
+                let session = Some((here, key.renewals(session).fixed()));
+                status(Login { subject: None, session, ..login })
+            });
+        let Some((renewal, value)) = renewal.zip(identity.session) else {
+            return renewed.max(status(login));
+        };
         // Offline access keeps the id of the session in which it was granted, and outlives it (OpenID
         // Connect Back-Channel Logout section 2.7). A token from after the session's logout shows that.
         // All other revocations still compare with the time of the login.
         let offline = key.offline_access(here, &Subject { value, ..identity.subject });
         let of_session = status(Login { subject: None, time: renewal, ..login });
-        of_session.max(status(Login { session: Some((here, offline.fixed())), ..login }))
+        renewed
+            .max(of_session)
+            .max(status(Login { session: Some((here, offline.fixed())), ..login }))
     });
     asked.max().unwrap_or(RevocationStatus::Free)
 }

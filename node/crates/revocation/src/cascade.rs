@@ -9,9 +9,10 @@
 //! are checked again. So they are after a failover of the database, because nodes then save tokens
 //! again that the last checks could not find.
 //!
-//! The first check also finds the clients that were removed from the region's file since they got a
-//! token. Other regions and services do not know the file, so the node revokes these clients once
-//! every node of the region has this file.
+//! The first check also finds the clients and borders that were removed from the region's file since a
+//! token was issued by them. Other regions and services do not know the file, so the node revokes them
+//! once every node of the region has this file. A region cannot revoke the border of another one, so it
+//! only marks the tokens of a removed inbound border, which are all in its own lists.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -20,7 +21,7 @@ use std::{
     time::Duration,
 };
 
-use exequatur_core::fixed::FixedBytes;
+use exequatur_core::{fixed::FixedBytes, region::RegionNumber};
 use exequatur_exchange::revocation::TOKENS_CUTOFF_LIFETIME;
 use exequatur_issuance::audit::{AuditLog, LogHistory};
 use exequatur_ledger::{
@@ -29,6 +30,7 @@ use exequatur_ledger::{
     trailer::Trailer,
 };
 use exequatur_platform::clock::{Clock, next_tick};
+use exequatur_policy::{region_policy::RegionPolicy, residency::BorderRule};
 use exequatur_store::{IssuedToken, Store, StoreError};
 use exequatur_verify::status_list::StatusReference;
 use tokio::{
@@ -76,21 +78,73 @@ pub struct Cascade {
     all_at: Instant,
     /// Revoked tokens that other regions accept until the ledger contains their entries.
     abroad: BTreeMap<StatusReference, Revocation>,
-    /// The clients of the revision in force; `None` while they are not known.
+    /// What the revision in force has; `None` while that is not known.
     registered: watch::Receiver<Option<RegisteredClients>>,
-    /// The numbers of clients that seem not to be registered but have valid tokens, each with the
+    /// The clients and borders that seem not to be registered but have valid tokens, each with the
     /// time at which such a token was found.
-    removed: BTreeMap<u32, Instant>,
+    removed: BTreeMap<Target, Instant>,
+    /// The valid tokens of guests from regions for which there seems to be no inbound border.
+    guests: BTreeMap<StatusReference, UninvitedGuest>,
 }
 
-/// The clients of the revision in force.
+struct UninvitedGuest {
+    home: RegionNumber,
+    token: Revocation,
+    found: Instant,
+}
+
+/// The borders in a region's file, whether or not they are approved.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RegisteredBorders {
+    /// The numbers of its `[[border]]` tables.
+    outbound: BTreeSet<u32>,
+    /// The regions of its `[[inbound_border]]` tables.
+    inbound: BTreeSet<RegionNumber>,
+}
+
+impl RegisteredBorders {
+    /// Returns those of a policy that no approval has restricted.
+    #[must_use]
+    pub fn of(policy: &RegionPolicy) -> Self {
+        let homes = policy.inbound_borders.keys();
+        Self {
+            outbound: policy.borders.values().map(BorderRule::number).collect(),
+            inbound: homes.filter_map(|home| policy.region_numbers.get(home)).copied().collect(),
+        }
+    }
+}
+
+/// The clients of the revision in force, and the borders that they may use.
 #[derive(Clone, Debug)]
 pub struct RegisteredClients {
     /// Their numbers.
     pub numbers: Arc<BTreeSet<u32>>,
+    /// The borders.
+    pub borders: RegisteredBorders,
     /// A time at which the revision was in force; `None` if it never changes. A token that was
     /// found later may belong to a client that another machine has just added.
     pub as_of: Option<Instant>,
+}
+
+impl RegisteredClients {
+    /// Returns whether a client or a border of the region is registered.
+    fn has(&self, target: Target) -> bool {
+        matches!(target, Target::Client(number) if self.numbers.contains(&number))
+            || matches!(target, Target::BorderRule(number) if self.borders.outbound.contains(&number))
+    }
+
+    /// Returns whether everything that `before` has is still registered.
+    fn keeps(&self, before: &Self) -> bool {
+        (Arc::ptr_eq(&before.numbers, &self.numbers) || before.numbers.is_subset(&self.numbers))
+            && before.borders.outbound.is_subset(&self.borders.outbound)
+            && before.borders.inbound.is_subset(&self.borders.inbound)
+    }
+
+    /// Returns whether the revision was still in force after a token was found. Otherwise another machine
+    /// may have just added what the token needs.
+    fn is_after(&self, found: Instant) -> bool {
+        self.as_of.is_none_or(|at| at > found)
+    }
 }
 
 /// The revocations that a check knows.
@@ -98,15 +152,15 @@ struct KnownRevocations {
     view: RevocationView,
     keys: BTreeSet<KeyThumbprint>,
     history: Option<LogHistory>,
-    clients: Option<Arc<BTreeSet<u32>>>,
+    clients: Option<RegisteredClients>,
 }
 
 impl KnownRevocations {
     /// Returns the search keys of the tokens to check. A revoked signing key, a repaired log and a
-    /// removed client have no search key, so they need a check of all tokens.
+    /// removed client or border have no search key, so they need a check of all tokens.
     fn delta_since(&self, before: &Self) -> RevocationDelta {
         let keeps_clients = match (&before.clients, &self.clients) {
-            (Some(before), Some(now)) => Arc::ptr_eq(before, now) || before.is_subset(now),
+            (Some(before), Some(now)) => now.keeps(before),
             (None, Some(_)) => false,
             (_, None) => true,
         };
@@ -141,6 +195,7 @@ impl Cascade {
             abroad: BTreeMap::new(),
             registered: watch::channel(None).1,
             removed: BTreeMap::new(),
+            guests: BTreeMap::new(),
         }
     }
 
@@ -150,17 +205,19 @@ impl Cascade {
         Self { registered, ..self }
     }
 
-    fn client_numbers(&self) -> Option<Arc<BTreeSet<u32>>> {
-        self.registered.borrow().as_ref().map(|clients| Arc::clone(&clients.numbers))
+    fn clients(&self) -> Option<RegisteredClients> {
+        self.registered.borrow().clone()
     }
 
-    /// Waits until there are other clients than at the last check, or clients to revoke.
+    /// Waits until there are other clients or borders than at the last check, or tokens of removed ones.
     async fn clients_changed(&self) {
         let mut registered = self.registered.clone();
         registered.mark_unchanged();
-        let known = self.known.as_ref().and_then(|known| known.clients.as_ref());
+        let content = |clients: RegisteredClients| (clients.numbers, clients.borders);
+        let known = self.known.as_ref().and_then(|known| known.clients.clone()).map(content);
         while registered.changed().await.is_ok() {
-            if !self.removed.is_empty() || self.client_numbers().as_ref() != known {
+            let has_tokens = !self.removed.is_empty() || !self.guests.is_empty();
+            if has_tokens || self.clients().map(content) != known {
                 return;
             }
         }
@@ -197,7 +254,7 @@ impl Cascade {
                     "cannot mark revoked tokens in the status lists: the node tries again");
             }
             self.notify_other_regions().await;
-            self.revoke_removed_clients().await;
+            self.revoke_removed().await;
             // Under constant revocations, checks take half a core at most.
             sleep(started.elapsed()).await;
             for _ in 0..RENEWALS {
@@ -241,7 +298,7 @@ impl Cascade {
         let history = self.log.as_ref().map(AuditLog::history);
         let view = self.view.current();
         let keys = self.view.revoked_keys();
-        let known = KnownRevocations { view, keys, history, clients: self.client_numbers() };
+        let known = KnownRevocations { view, keys, history, clients: self.clients() };
         let fresh = self
             .known
             .as_ref()
@@ -261,6 +318,7 @@ impl Cascade {
                 self.check_matching_tokens(&known.keys, keys).await?;
             }
         }
+        self.mark_uninvited_guests();
         // The state changes only after all queries have succeeded, so that a failed check is
         // repeated in full.
         self.again.drain(..due);
@@ -308,7 +366,7 @@ impl Cascade {
         let view = self.view.current();
         let now = self.clock.now();
         let mut dead = Vec::new();
-        let clients = self.client_numbers();
+        let clients = self.clients();
         for token in page {
             let status = token.status();
             let trailer = Trailer::from_bytes(&token.trailer);
@@ -318,15 +376,13 @@ impl Cascade {
             // matched against it.
             let is_over = revocable.is_none_or(|token| view.is_revoked(&token, now))
                 || token.kid.is_some_and(|kid| ended.contains(&FixedBytes(kid)));
+            let revocation = Revocation { status, expires: token.expires_at };
             if !is_over {
                 if let Some((trailer, clients)) = trailer.as_ref().zip(clients.as_ref()) {
-                    for number in self.unregistered(trailer, clients) {
-                        self.removed.entry(number).or_insert_with(Instant::now);
-                    }
+                    self.note_unregistered(revocation, trailer, clients);
                 }
                 continue;
             }
-            let revocation = Revocation { status, expires: token.expires_at };
             if !view.is_marked(status) {
                 dead.push(revocation);
             }
@@ -343,45 +399,71 @@ impl Cascade {
         tokio::task::yield_now().await;
     }
 
-    /// Returns the clients that got a token, or one from which it was derived, and that the
-    /// revision in force does not contain. Clients of other regions are not known here.
-    fn unregistered(&self, trailer: &Trailer, registered: &BTreeSet<u32>) -> Vec<u32> {
+    /// Notes what the revision in force lacks of a valid token: its client, that of a token from which it
+    /// was derived, or its border. Clients of other regions are not known here.
+    fn note_unregistered(
+        &mut self,
+        token: Revocation,
+        trailer: &Trailer,
+        registered: &RegisteredClients,
+    ) {
+        let own = self.view.own();
         let ancestors = trailer.ancestors.items().iter().map(|ancestor| ancestor.client);
         let clients = std::iter::once(trailer.client).chain(ancestors);
-        let own = clients.filter(|client| client.region == Some(self.view.own()));
-        let numbers = own.map(|client| client.number);
-        numbers.filter(|number| !registered.contains(number)).collect()
+        let clients = clients.filter(|client| client.region == Some(own));
+        let border = trailer.rule.filter(|rule| rule.region == own);
+        let targets = clients
+            .map(|client| Target::Client(client.number))
+            .chain(border.map(|rule| Target::BorderRule(rule.number)));
+        for target in targets.filter(|target| !registered.has(*target)) {
+            self.removed.entry(target).or_insert_with(Instant::now);
+        }
+        let home = trailer.rule.map(|rule| rule.region).filter(|home| *home != own);
+        if let Some(home) = home.filter(|home| !registered.borders.inbound.contains(home)) {
+            let guest = UninvitedGuest { home, token, found: Instant::now() };
+            self.guests.entry(token.status).or_insert(guest);
+        }
     }
 
-    /// Returns the removed clients. A client counts as removed only if the revision that lacks it
-    /// was still in force after its token was found; otherwise another machine may have just added
-    /// it.
-    fn clients_to_revoke(&mut self) -> Vec<u32> {
-        let Some(RegisteredClients { numbers, as_of }) = self.registered.borrow().clone() else {
-            return Vec::new();
-        };
-        self.removed.retain(|number, _| !numbers.contains(number));
-        let certain = self.removed.iter().filter(|(_, found)| as_of.is_none_or(|at| at > **found));
-        certain.map(|(number, _)| *number).take(ENTRIES_AT_ONCE).collect()
+    /// Marks the tokens that have come over a removed inbound border.
+    fn mark_uninvited_guests(&mut self) {
+        let Some(registered) = self.clients() else { return };
+        self.guests.retain(|_, guest| !registered.borders.inbound.contains(&guest.home));
+        let certain = self.guests.extract_if(.., |_, guest| registered.is_after(guest.found));
+        let tokens: Vec<Revocation> = certain.map(|(_, guest)| guest.token).collect();
+        if !tokens.is_empty() {
+            self.view.mark(tokens);
+        }
     }
 
-    /// Proposes to end the tokens of clients that were removed, as an operator does with `exequatur
-    /// revoke client`.
-    async fn revoke_removed_clients(&mut self) {
-        let removed = self.clients_to_revoke();
+    /// Returns the removed clients and borders.
+    fn removed_targets(&mut self) -> Vec<Target> {
+        let Some(registered) = self.clients() else { return Vec::new() };
+        self.removed.retain(|target, _| !registered.has(*target));
+        let certain = self.removed.iter().filter(|(_, found)| registered.is_after(**found));
+        certain.map(|(target, _)| *target).take(ENTRIES_AT_ONCE).collect()
+    }
+
+    /// Proposes to end the tokens of clients and borders that were removed, as an operator does with
+    /// `exequatur revoke client`.
+    async fn revoke_removed(&mut self) {
+        let removed = self.removed_targets();
         let Some(outbox) = self.outbox.as_ref().filter(|_| !removed.is_empty()) else { return };
         // The latest possible time, so that a slow clock cannot end the revocation before the
         // tokens.
         let now = self.view.present(self.age.facts().age(), self.clock.now()).latest;
-        let revocations = removed.iter().map(|number| Revoke {
+        let revocations = removed.iter().map(|target| Revoke {
             owner: self.view.own(),
-            target: Target::Client(*number),
+            target: *target,
             mode: Mode::Cutoff,
             expires_at: now.plus(TOKENS_CUTOFF_LIFETIME),
         });
         if outbox.propose_unsaved(&revocations.collect::<Vec<_>>()).await {
-            tracing::info!(clients = removed.len(), "revoked the tokens of removed clients");
-            self.removed.retain(|number, _| !removed.contains(number));
+            tracing::info!(
+                count = removed.len(),
+                "revoked the tokens of removed clients or borders"
+            );
+            self.removed.retain(|target, _| !removed.contains(target));
         }
     }
 
@@ -404,9 +486,9 @@ pub(super) mod tests {
 
     use exequatur_audit::{Frontier, Salts, seal};
     use exequatur_consensus::consensus::SharedLedger;
-    use exequatur_core::{fixed::List, region::RegionNumber, time::UnixTime};
+    use exequatur_core::{fixed::List, time::UnixTime};
     use exequatur_issuance::audit::faulty::FaultyStore;
-    use exequatur_ledger::trailer::{Ancestor, ClientReference, SubjectDigest};
+    use exequatur_ledger::trailer::{Ancestor, ClientReference, RuleReference, SubjectDigest};
     use exequatur_platform::clock::testing::HandClock;
     use exequatur_store::{AppendItem, ISSUED_PAGE, RowMac};
     use exequatur_verify::status_list::ListId;
@@ -537,26 +619,61 @@ pub(super) mod tests {
         let cascade = Cascade::new(tokens, view, age, clock, None);
         let revision = |numbers: &[u32]| {
             let numbers = Arc::new(numbers.iter().copied().collect());
-            Some(RegisteredClients { numbers, as_of: Some(Instant::now()) })
+            let borders = RegisteredBorders::default();
+            Some(RegisteredClients { numbers, borders, as_of: Some(Instant::now()) })
         };
         let (registered, clients) = watch::channel(revision(&[5]));
         let mut cascade = cascade.with_clients(clients);
         cascade.poll().await.unwrap();
-        assert_eq!(cascade.clients_to_revoke(), [0; 0]);
+        assert_eq!(cascade.removed_targets(), []);
         registered.send_replace(revision(&[5]));
-        assert_eq!(cascade.clients_to_revoke(), [6]);
+        assert_eq!(cascade.removed_targets(), [Target::Client(6)]);
         registered.send_replace(revision(&[5, 6]));
-        assert_eq!(cascade.clients_to_revoke(), [0; 0]);
+        assert_eq!(cascade.removed_targets(), []);
 
         cascade.poll().await.unwrap();
         registered.send_replace(revision(&[6]));
         cascade.poll().await.unwrap();
         registered.send_replace(revision(&[6]));
         assert_eq!(
-            cascade.clients_to_revoke(),
-            [5],
+            cascade.removed_targets(),
+            [Target::Client(5)],
             "a removal makes the cascade check all tokens"
         );
+    }
+
+    #[tokio::test]
+    async fn the_tokens_of_a_border_end_once_a_later_reading_of_the_revision_lacks_it() {
+        let [own, other] = [1, 2].map(|number| RegionNumber::new(number).unwrap());
+        let across = |region| Trailer {
+            rule: Some(RuleReference { region, number: 7 }),
+            ..Trailer::default()
+        };
+        let store = FaultyStore::new().await;
+        let batch = vec![issued(1, &across(own)), issued(2, &across(other))];
+        store.append(&Frontier::empty(), batch).await.unwrap();
+        let view = view_of(&SharedLedger::empty());
+        let clock = Arc::new(HandClock::default());
+        let age = Arc::new(ViewAge::for_member(Arc::<HandClock>::clone(&clock)));
+        let revision = |borders: &RegisteredBorders| {
+            let (numbers, borders) = (Arc::default(), borders.clone());
+            Some(RegisteredClients { numbers, borders, as_of: Some(Instant::now()) })
+        };
+        let open = RegisteredBorders { outbound: [7].into(), inbound: [other].into() };
+        let closed = RegisteredBorders::default();
+        let (registered, clients) = watch::channel(None);
+        let mut cascade =
+            Cascade::new(store, Arc::clone(&view), age, clock, None).with_clients(clients);
+        // The first reading may be from before another machine has added the borders.
+        for (borders, has_ended) in
+            [(&closed, false), (&open, false), (&closed, false), (&closed, true)]
+        {
+            registered.send_replace(revision(borders));
+            cascade.poll().await.unwrap();
+            let expected = Vec::from_iter(has_ended.then_some(Target::BorderRule(7)));
+            assert_eq!(cascade.removed_targets(), expected);
+            assert_eq!(view.current().is_marked(reference(2)), has_ended);
+        }
     }
 
     /// A token may be authorized before a revocation and saved after the check that followed it.

@@ -27,7 +27,7 @@ mod view_age;
 
 pub use abroad::entries_abroad;
 pub use backlog::Requester;
-pub use cascade::{Cascade, RegisteredClients};
+pub use cascade::{Cascade, RegisteredBorders, RegisteredClients};
 pub use feed::{FEEDS_A_CLIENT_MAX, FEEDS_MAX, Feed, Mark, Position, TooManyFeeds};
 pub use impact::{RevocationImpact, RevocationTally};
 pub use indexes::{CreatedList, IndexError, ReservedIndex, StatusIndexes};

@@ -9,7 +9,7 @@ use exequatur_issuance::{issuance_gate::IssuanceGate, keyring::Signers};
 use exequatur_membership::{DocumentFollower, KnownDocument, LoadedConfig, OwnConfiguration};
 use exequatur_platform::telemetry::health::HealthCheck;
 use exequatur_policy::config::{Audit, NodeSettings, StatusLists};
-use exequatur_revocation::RegisteredClients;
+use exequatur_revocation::{RegisteredBorders, RegisteredClients};
 use tokio::{
     sync::{Mutex, watch},
     time::sleep,
@@ -28,7 +28,7 @@ pub(crate) struct RevisionSettings {
     pub(crate) status_lists: watch::Sender<StatusLists>,
     /// The shortest age at which the view is stale for any request.
     pub(crate) max_staleness: watch::Sender<Duration>,
-    /// The clients whose tokens stay valid.
+    /// The clients and borders whose tokens stay valid.
     pub(crate) clients: watch::Sender<Option<RegisteredClients>>,
     /// The configuration that the node announces in the ledger.
     pub(crate) announcement: watch::Sender<Option<OwnConfiguration>>,
@@ -66,8 +66,11 @@ impl RevisionSettings {
         let policy = &configured.compiled.policy;
         let settings = &configured.compiled.settings;
         let is_fixed = configured.source.is_none();
-        let numbers = || Arc::new(policy.client_numbers.clone());
-        let clients = is_fixed.then(|| RegisteredClients { numbers: numbers(), as_of: None });
+        let clients = is_fixed.then(|| RegisteredClients {
+            numbers: Arc::new(policy.client_numbers.clone()),
+            borders: RegisteredBorders::of(policy),
+            as_of: None,
+        });
         let announcement =
             OwnConfiguration { digest: FixedBytes(policy.own_digest), revision: None, label: None };
         Self {

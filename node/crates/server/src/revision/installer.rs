@@ -15,7 +15,7 @@ use exequatur_platform::{clock::within, error_chain::with_causes};
 use exequatur_policy::{
     config::ConfigPart, federation::FederationDocument, region_policy::RegionPolicy,
 };
-use exequatur_revocation::RegisteredClients;
+use exequatur_revocation::{RegisteredBorders, RegisteredClients};
 use futures_util::future::{BoxFuture, join, join_all};
 use tokio::sync::watch;
 
@@ -155,7 +155,9 @@ impl Installer for NodeInstaller {
         let announcement = standing.as_ref().map(|standing| standing.announcement);
         send_if_changed(&settings.announcement, announcement);
         if let Some(Standing { clients: numbers, read_at: as_of @ Some(_), .. }) = standing {
-            settings.clients.send_replace(Some(RegisteredClients { numbers, as_of }));
+            // A node has a standing only for the revision that it has installed.
+            let borders = RegisteredBorders::of(&settings.configured.borrow().compiled.policy);
+            settings.clients.send_replace(Some(RegisteredClients { numbers, borders, as_of }));
         }
     }
 

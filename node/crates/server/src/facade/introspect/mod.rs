@@ -1,6 +1,8 @@
 //! `POST /introspect` (RFC 7662) and its signed responses (RFC 9701).
 
 pub(super) mod offline;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 
@@ -16,6 +18,7 @@ use exequatur_exchange::{
         Introspection, introspect, introspect_foreign, introspect_unknown, judge_view,
     },
     token::{CompactToken, OpaqueToken, OpaqueUse, RegionalToken},
+    withdrawal::withdrawal,
 };
 use exequatur_issuance::stored_tokens::LookupSender;
 use exequatur_ledger::{Ledger, freshness::ViewFacts};
@@ -94,6 +97,8 @@ pub(super) struct TokenLookup {
     /// The parsed text, if it is no valid token of this region. It may be a token of another
     /// region.
     read: Option<UnverifiedJws>,
+    /// The cause if the policy no longer permits the token.
+    withdrawn: Option<&'static str>,
 }
 
 impl TokenLookup {
@@ -131,7 +136,7 @@ impl TokenLookup {
         exequatur_platform::failpoint!(
             "other-side-refused",
             if found.as_ref().and_then(|token| token.signer()).is_some_and(|of| of != facade.seal.region)
-                => Ok(Self { token: None, read: None })
+                => Ok(Self { token: None, read: None, withdrawn: None })
         );
         if let Some(token) = found.as_deref().filter(|token| call.now < token.expires()) {
             failover::check_token(call.policy(), token)?;
@@ -149,11 +154,17 @@ impl TokenLookup {
             return Ok(Self {
                 token: None,
                 read: read.or_else(|| UnverifiedJws::parse(text).ok()),
+                withdrawn: None,
             });
         };
+        let withdrawn = withdrawal(call.policy(), &token);
         let token = Arc::new(CompactToken::new(&token));
-        keep(call, digest, &token, retention);
-        Ok(Self { token: Some(token), read: None })
+        // INVARIANT: a cached token is permitted, because a policy that takes something away begins with
+        // empty caches.
+        if withdrawn.is_none() {
+            keep(call, digest, &token, retention);
+        }
+        Ok(Self { token: Some(token), read: None, withdrawn })
     }
 
     /// Returns the result for a token that was found or made before, unless its key is no longer valid.
@@ -161,7 +172,7 @@ impl TokenLookup {
         let is_valid = token.key().is_none_or(|kid| {
             key_owner(facade, kid).is_ok_and(|owner| Some(owner) == token.signer())
         });
-        is_valid.then_some(Self { token: Some(token), read: None })
+        is_valid.then_some(Self { token: Some(token), read: None, withdrawn: None })
     }
 
     /// Returns the token, if it is a valid one of this region.
@@ -195,7 +206,10 @@ impl TokenLookup {
         let foreign = read.map(|read| find_foreign(call, text, read, ledger)).transpose()?;
         let revocations = shared.revocations.current();
         let answer = match (self.token.as_deref(), foreign) {
-            (token @ Some(_), _) => introspect(policy, client, token, &revocations, call.now),
+            (token @ Some(_), _) => self.withdrawn.map_or_else(
+                || introspect(policy, client, token, &revocations, call.now),
+                Introspection::inactive,
+            ),
             (None, _) if call.forgery.get().is_some() => Introspection::inactive(FORGED),
             (None, Some(Ok(foreign))) => {
                 introspect_foreign(policy, client, &foreign, ledger, &revocations, call.now)

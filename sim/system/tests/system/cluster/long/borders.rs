@@ -142,6 +142,33 @@ fn text(answer: &Value, name: &str) -> String {
     answer[name].as_str().unwrap_or_else(|| panic!("no {name} in {answer}")).to_owned()
 }
 
+/// Removes the last table with this header from a region's file, and requires that a visitor's token ends.
+fn a_token_ends_with_its_table(node: usize, header: &str) {
+    let world = World::form_after(open_the_border);
+    let (_, token) = world.cross("ada");
+    assert_eq!(world.introspected(&token)["active"], true);
+    world.lab.edit(node, |text| {
+        let (before, table) = text.rsplit_once(header).unwrap();
+        format!("{before}{}", table.split_at(table.find("\n[").unwrap_or(table.len())).1)
+    });
+    world.lab.apply(node);
+    world.dies(&token);
+    wait_until("a list that marks the token", || {
+        world.is_listed(ABROAD, World::issued(&token).status)
+    });
+    world.lab.finish();
+}
+
+#[test]
+fn the_removal_of_an_inbound_border_ends_its_tokens() {
+    a_token_ends_with_its_table(ABROAD, "[[inbound_border]]");
+}
+
+#[test]
+fn the_removal_of_a_border_ends_its_tokens() {
+    a_token_ends_with_its_table(HOME, "[[border]]");
+}
+
 #[test]
 fn the_pseudonym_of_a_visitor_leads_to_a_block_at_home() {
     let world = World::form_after(open_the_border);
