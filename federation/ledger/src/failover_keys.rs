@@ -50,7 +50,7 @@ pub struct FailoverKey<'a> {
     pub state: FailoverKeyState,
 }
 
-/// The state of a failover key. A key never returns to an earlier one.
+/// The state of a failover key. A key that has stopped signing never signs again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailoverKeyState {
     /// The key neither signs nor verifies.
@@ -64,12 +64,14 @@ pub enum FailoverKeyState {
         /// The last second in which it verifies.
         until: UnixTime,
     },
-    /// The key was revoked at this time, or its window was closed early. It verifies nothing.
+    /// The key was revoked at this time, its window was closed early, or its region is no longer a stand-in.
+    /// It verifies nothing.
     Revoked(UnixTime),
 }
 
 impl<'a> FailoverKey<'a> {
     fn new(
+        ledger: &Ledger,
         home: RegionNumber,
         keys: &FailoverKeys,
         kid: KeyThumbprint,
@@ -79,6 +81,11 @@ impl<'a> FailoverKey<'a> {
             (Some(at), _) => FailoverKeyState::Revoked(at),
             (None, None) => FailoverKeyState::Waiting,
             (None, Some(None)) => FailoverKeyState::Open,
+            // The rest of a window is for the tokens of a stand-in that the region still trusts. This follows
+            // from the tables and is not written into them, so nodes of all versions keep the same state.
+            (None, Some(Some(end))) if !ledger.stand_ins(home).any(|of| of == row.stand_in) => {
+                FailoverKeyState::Revoked(end.until.minus(FAILOVER_WINDOW_AFTER))
+            }
             (None, Some(Some(WindowEnd { until, signs_until }))) => {
                 FailoverKeyState::Closing { signs_until, until }
             }
@@ -140,7 +147,7 @@ impl Ledger {
     /// Returns the failover keys for the issuer of `home`, in any state.
     pub fn failover_keys_of(&self, home: RegionNumber) -> impl Iterator<Item = FailoverKey<'_>> {
         self.state.failover_keys.get(&home).into_iter().flat_map(move |keys| {
-            keys.keys.iter().map(move |(kid, row)| FailoverKey::new(home, keys, *kid, row))
+            keys.keys.iter().map(move |(kid, row)| FailoverKey::new(self, home, keys, *kid, row))
         })
     }
 
@@ -152,7 +159,7 @@ impl Ledger {
         kid: KeyThumbprint,
     ) -> Option<FailoverKey<'_>> {
         let keys = self.state.failover_keys.get(&home)?;
-        Some(FailoverKey::new(home, keys, kid, keys.keys.get(&kid)?))
+        Some(FailoverKey::new(self, home, keys, kid, keys.keys.get(&kid)?))
     }
 
     /// Returns a failover key that `stand_in` has entered, in any state.

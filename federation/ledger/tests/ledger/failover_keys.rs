@@ -197,17 +197,9 @@ fn a_second_evacuation_takes_the_next_key() {
 
 #[test]
 fn a_duty_that_ends_without_a_return_has_no_overlap() {
-    let removal = |world: &mut World| {
-        let mut regions = regions();
-        regions[0] = entry(1, &[3]);
-        switch(world, &[2, 3, 4], 2, &regions);
-    };
-    let ends: [&dyn Fn(&mut World); 4] = [
-        &|world| hand_over(world, 3),
-        &|world| take(world, 1, set(1, RegionState::Evacuated, None)),
-        &|world| take(world, 1, withdraw(2)),
-        &removal,
-    ];
+    let ends: [&dyn Fn(&mut World); 2] = [&|world| hand_over(world, 3), &|world| {
+        take(world, 1, set(1, RegionState::Evacuated, None))
+    }];
     for end in ends {
         let mut world = world();
         // A recovery in the past is no reason to distrust this stand-in.
@@ -220,6 +212,32 @@ fn a_duty_that_ends_without_a_return_has_no_overlap() {
         assert_eq!(owner(&world, "a"), Ok(2));
         world.pass(1, 4);
         assert_eq!(owner(&world, "a"), Err(NoTokenKey::Ended));
+    }
+}
+
+#[test]
+fn the_key_of_a_removed_stand_in_ends_at_once() {
+    let removal = |world: &mut World| {
+        let mut regions = regions();
+        regions[0] = entry(1, &[3]);
+        let active = [1, 2, 3, 4].into_iter().filter(|number| world.ledger.serves(region(*number)));
+        let active: Vec<u16> = active.collect();
+        switch(world, &active, 2, &regions);
+    };
+    let ends: [&dyn Fn(&mut World); 2] = [&|world| take(world, 1, withdraw(2)), &removal];
+    for end in ends {
+        for has_returned in [false, true] {
+            let mut world = world();
+            hand_over(&mut world, 2);
+            if has_returned {
+                bring_back(&mut world);
+            }
+            end(&mut world);
+            assert_listed(&world, &["home"]);
+            assert_eq!(owner(&world, "a"), Err(NoTokenKey::Ended));
+            assert!(!signs(&world, "a"));
+            assert!(!world.ledger.is_in_overlap(region(2), region(1), at(world.now)));
+        }
     }
 }
 

@@ -253,6 +253,15 @@ impl IssuanceGate {
         checked
     }
 
+    /// Returns whether [`Self::check`] fails because the region is evacuated, in the ledger or by a drill.
+    #[must_use]
+    pub fn is_out_of_service(&self) -> bool {
+        self.0.as_ref().is_some_and(|Member { shared, region, drills, .. }| {
+            shared.load().ledger.region(*region).is_some_and(|row| !row.serves())
+                || drills.is_evacuated()
+        })
+    }
+
     /// Returns true if this node's clock agrees with the region's database and the other regions.
     #[must_use]
     pub fn is_in_step(&self) -> bool {
