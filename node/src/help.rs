@@ -168,9 +168,16 @@ pub(super) fn suggest(arguments: &[String]) -> Option<CliError> {
     Some(CliError::new(Exit::Local, format_args!("there is no such command: try {command}")))
 }
 
-/// Returns the error for an option that has become a command.
+/// Returns the error for an option that has become a command, or the default.
 pub(super) fn suggest_option(arguments: &[String]) -> Option<CliError> {
     let (command, options) = command_words(arguments).split_first()?;
+    if command == "keys"
+        && ["export", "--prune"].iter().all(|word| options.iter().any(|given| given == word))
+    {
+        let text = "`keys export` no longer has --prune, and has written nothing: run it without that \
+                    option, because it now always deletes its files of keys that have left the JWK set";
+        return Some(CliError::new(Exit::Local, text));
+    }
     let is_removed = |word: &&String| ["--others-lost", "--database-lost"].contains(&word.as_str());
     let option = options.iter().find(is_removed).filter(|_| command == "init")?;
     let text = format_args!("`init` no longer has {option}: try `exequatur recover`");

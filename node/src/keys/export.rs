@@ -9,8 +9,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use clap::{Args, ValueEnum};
-use exequatur_verify::jose::{Jwk, JwkSet, from_base64url};
+use exequatur_keystore::public_key_from_der;
+use exequatur_membership::read_file;
+use exequatur_verify::jose::{Algorithm, Jwk, JwkSet, PublicKey, parse_object};
 use serde::Serialize;
 
 use super::{
@@ -18,10 +21,13 @@ use super::{
         CliError, Exit, Output, connection::Connection, output::count_with_noun, token::read_jwks,
     },
     effect::KeySetSource,
+    thumbprint,
 };
 
 /// The permissions of the files: everyone may read a public key.
 const MODE: u32 = 0o644;
+/// A size that no file of a key reaches.
+const FILE_BYTES_MAX: u64 = 16 * 1024;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -35,11 +41,12 @@ machine, fetch the JWK set and name it with --jwks, or use --address.
 That set has no keys of status lists. To write those, name the set of
 `status_list_jwks_uri` with --jwks, and another directory.
 
-Without --prune, files of revoked keys remain, and a service that reads them continues to accept
-the signatures of these keys.
+The command deletes its files for keys that have left the set, in both formats, so that a service
+drops a revoked key. It knows such a file by its name, which is the thumbprint of the key in it.
+Other files stay. Give each JWK set a directory of its own.
 
 Examples:
-  exequatur keys export --format pem --directory /etc/haproxy/keys --prune --config region.toml
+  exequatur keys export --format pem --directory /etc/haproxy/keys --config region.toml
   exequatur keys export --format jwk --directory keys --jwks region.jwks")]
 pub(in super::super) struct Export {
     /// Format of the files.
@@ -48,9 +55,6 @@ pub(in super::super) struct Export {
     /// Directory for the files. It is created if it does not exist.
     #[arg(long, value_name = "DIR")]
     directory: PathBuf,
-    /// Delete the files of keys that the JWK set no longer contains.
-    #[arg(long)]
-    prune: bool,
     /// The region's JWK set, as fetched from its `jwks_uri`.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["config", "address"])]
     jwks: Option<PathBuf>,
@@ -89,7 +93,7 @@ impl Export {
             }
             texts.insert(format!("{kid}{}", self.format.extension()), self.format.text(jwk)?);
         }
-        // With --prune, an empty set would delete every key of the service.
+        // An empty set would delete every key of the service.
         if texts.is_empty() {
             let text = "the region has no public keys: run `exequatur init`";
             return Err(CliError::new(Exit::Local, text));
@@ -99,7 +103,7 @@ impl Export {
         let mut exported = ExportOutput::default();
         for (name, text) in &texts {
             let path = directory.join(name);
-            if fs::read(&path).is_ok_and(|present| present == text.as_bytes()) {
+            if read_file(&path).is_ok_and(|present| present == text.as_bytes()) {
                 exported.unchanged.push(name.clone());
             } else {
                 replace(&path, text).map_err(|error| unwritten(&path, &error))?;
@@ -107,10 +111,7 @@ impl Export {
             }
         }
         // New keys are written first, so the service is never left without a key.
-        if self.prune {
-            let removed = self.remove_others(&texts);
-            exported.removed = removed.map_err(|error| unwritten(directory, &error))?;
-        }
+        exported.removed = self.remove_ended(&set).map_err(|error| unwritten(directory, &error))?;
         output.result(&exported, |out| {
             exported.written.iter().try_for_each(|name| writeln!(out, "wrote {name}"))?;
             exported.removed.iter().try_for_each(|name| writeln!(out, "removed {name}"))?;
@@ -128,14 +129,24 @@ impl Export {
         KeySetSource::of(&self.connection)?.key_set()
     }
 
-    /// Removes the files of other keys, and no other files.
-    fn remove_others(&self, texts: &BTreeMap<String, String>) -> io::Result<Vec<String>> {
+    /// Removes the files that an export has written for keys that are not in the set. The files themselves
+    /// show that. A list of them could be lost, and would lack those of earlier versions.
+    fn remove_ended(&self, set: &JwkSet) -> io::Result<Vec<String>> {
         let mut removed = Vec::new();
         for entry in fs::read_dir(&self.directory)? {
             let entry = entry?;
             let Ok(name) = entry.file_name().into_string() else { continue };
-            let kid = name.strip_suffix(self.format.extension()).and_then(from_base64url);
-            if kid.is_some_and(|kid| kid.len() == 32) && !texts.contains_key(&name) {
+            let has_ended = |form: &Form| {
+                let kid = name.strip_suffix(form.extension()).filter(|kid| thumbprint(kid).is_ok());
+                let Some(kid) = kid.filter(|kid| set.named(Some(kid)).next().is_none()) else {
+                    return Ok(false);
+                };
+                let found = entry.metadata()?;
+                let may_be_key = found.is_file() && found.len() <= FILE_BYTES_MAX;
+                let key = if may_be_key { form.read(&fs::read(entry.path())?) } else { None };
+                io::Result::Ok(key.is_some_and(|key| key.thumbprint().as_str() == kid))
+            };
+            if has_ended(&Form::Jwk)? || has_ended(&Form::Pem)? {
                 fs::remove_file(entry.path())?;
                 removed.push(name);
             }
@@ -150,6 +161,22 @@ impl Form {
         match self {
             Self::Jwk => ".jwk",
             Self::Pem => ".pem",
+        }
+    }
+
+    /// Returns the key in a file of this format.
+    fn read(self, file: &[u8]) -> Option<PublicKey> {
+        match self {
+            Self::Jwk => PublicKey::from_jwk(&parse_object(file).ok()?).ok(),
+            Self::Pem => {
+                let lines = str::from_utf8(file).ok()?.lines();
+                let der =
+                    STANDARD.decode(String::from_iter(lines.filter(|line| !line.starts_with('-'))));
+                let der = der.ok()?;
+                Algorithm::ALL
+                    .into_iter()
+                    .find_map(|algorithm| public_key_from_der(algorithm, &der))
+            }
         }
     }
 

@@ -1,9 +1,10 @@
 //! `keys`: a region replaces its secrets, and shows and exports its keys.
 
-use std::{fs, os::unix::fs::PermissionsExt as _};
+use std::{collections::BTreeSet, fs, os::unix::fs::PermissionsExt as _};
 
 use exequatur_lab::harness::cli::{exequatur, region::Region};
 use exequatur_platform::net::loopback::free_port;
+use exequatur_testkit::keys::Key;
 use serde_json::{Value, json};
 
 use crate::founding::Federation;
@@ -97,35 +98,67 @@ fn key_files(region: &Region, ending: &str) -> Vec<String> {
 }
 
 #[test]
-fn export_writes_one_file_per_key_and_removes_stale_ones() {
+fn export_writes_one_file_per_key() {
     let region = Region::with_operations(free_port().unwrap());
     let directory = region.path("public");
-    let export = |more: &[&str]| {
+    let export = || {
         let to = directory.display().to_string();
         let words = ["keys", "export", "--output", "json", "--format", "pem", "--directory", &to];
-        let answer = region.run(&[&words[..], more].concat());
+        let answer = region.run(&words);
         assert_eq!(answer.code, Some(0), "{}", answer.err);
         answer.json()
     };
     let _node = region.serve();
     let names = key_files(&region, ".pem");
     assert_eq!(names.len(), 3, "also the spare key, which does not sign yet");
-    assert_eq!(export(&[]), json!({"written": names, "unchanged": [], "removed": []}));
+    assert_eq!(export(), json!({"written": names, "unchanged": [], "removed": []}));
     let first = directory.join(&names[0]);
     assert_eq!(fs::metadata(&first).unwrap().permissions().mode() & 0o777, 0o644);
     let text = fs::read_to_string(&first).unwrap();
     assert!(text.starts_with("-----BEGIN PUBLIC KEY-----\n"), "{text}");
 
-    assert_eq!(export(&[])["unchanged"], json!(names));
-    let ended = format!("{}.pem", "A".repeat(43));
-    for other in [ended.as_str(), "tls.pem", "notes.txt"] {
-        fs::write(directory.join(other), "").unwrap();
-    }
+    assert_eq!(export()["unchanged"], json!(names));
     fs::write(&first, "damaged").unwrap();
-    assert_eq!(export(&[])["removed"], json!([]));
+    assert_eq!(export()["written"], json!([names[0]]));
     assert_eq!(fs::read_to_string(&first).unwrap(), text);
-    assert_eq!(export(&["--prune"])["removed"], json!([ended]));
-    assert!(directory.join("tls.pem").exists() && directory.join("notes.txt").exists());
+}
+
+#[test]
+fn export_removes_the_files_that_it_has_written_for_ended_keys_and_no_others() {
+    let scratch = tempfile::tempdir().unwrap();
+    let (directory, set) = (scratch.path().join("public"), scratch.path().join("jwks"));
+    let [to, from] = [&directory, &set].map(|path| path.display().to_string());
+    let keys =
+        [(Key::ec(), "ES256"), (Key::ec(), "ES256"), (Key::rsa(), "RS256"), (Key::ed(), "EdDSA")];
+    let keys = keys.map(|(key, name)| key.published(key.public().thumbprint().as_str(), name));
+    let export = |format: &str, keys: &[Value], more: &[&str]| {
+        fs::write(&set, json!({ "keys": keys }).to_string()).unwrap();
+        let words = ["keys", "export", "--format", format, "--directory", &to, "--jwks", &from];
+        exequatur(words.iter().chain(more).copied())
+    };
+    let files = || {
+        let entries = fs::read_dir(&directory).unwrap();
+        entries
+            .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+            .collect::<BTreeSet<_>>()
+    };
+    let name =
+        |place: usize, format: &str| format!("{}.{format}", keys[place]["kid"].as_str().unwrap());
+    export("jwk", &keys, &[]).done();
+    export("pem", &keys, &[]).done();
+    let pem = fs::read(directory.join(name(1, "pem"))).unwrap();
+    let others = [format!("{}.pem", "A".repeat(43)), "partner.pem".to_owned()];
+    for other in &others {
+        fs::write(directory.join(other), &pem).unwrap();
+    }
+
+    let refusal = export("pem", &keys[..1], &["--prune"]).failed(1).to_owned();
+    assert!(refusal.contains("no longer has --prune") && refusal.contains("without"), "{refusal}");
+    assert_eq!(files().len(), 10);
+    assert!(
+        export("pem", &keys[..1], &[]).done().contains(&format!("removed {}\n", name(2, "pem")))
+    );
+    assert_eq!(files(), others.into_iter().chain([name(0, "pem"), name(0, "jwk")]).collect());
 }
 
 #[test]
@@ -141,7 +174,7 @@ fn a_machine_without_the_regions_files_writes_keys_from_its_jwk_set() {
     assert_eq!(format!("{}.jwk", key["kid"].as_str().unwrap()), names[0]);
     let from_set = |key: &Value| {
         let set = region.file("region.jwks", &json!({"keys": [key]}).to_string());
-        exequatur(export.into_iter().chain(["--jwks", &set, "--prune"]))
+        exequatur(export.into_iter().chain(["--jwks", &set]))
     };
     let message = from_set(&key).done();
     assert!(names[1..].iter().all(|name| message.contains(&format!("removed {name}\n"))));

@@ -34,7 +34,7 @@ use serde::{Deserialize, Serialize};
 
 pub use key_store_error::KeyStoreError;
 pub use records::Records;
-pub use remote::{DEADLINE_DEFAULT, Intervals, RemoteStore};
+pub use remote::{DEADLINE_DEFAULT, Intervals, RemoteStore, public_key_from_der};
 pub use secrets::{Differences, Secret32, SecretWrapper, Secrets};
 
 /// The message of the pairwise consistency test, which shows that a private and a public key match.

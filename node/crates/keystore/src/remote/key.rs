@@ -49,7 +49,8 @@ impl KeyName {
 
 /// Reads a `SubjectPublicKeyInfo` (RFC 5280 section 4.1). Returns `None` unless it has the form of a key
 /// for `algorithm`.
-pub(crate) fn public_key_from_der(algorithm: Algorithm, der: &[u8]) -> Option<PublicKey> {
+#[must_use]
+pub fn public_key_from_der(algorithm: Algorithm, der: &[u8]) -> Option<PublicKey> {
     let (_, info) = SubjectPublicKeyInfo::from_der(der).ok()?;
     let bits: &[u8] = &info.subject_public_key.data;
     match algorithm {

@@ -19,15 +19,18 @@ pub(crate) mod throttling;
 
 use std::time::Duration;
 
-pub use self::store::{Intervals, RemoteStore};
 pub(crate) use self::{
     failures::LastFailures,
     http::{RequestThread, client_builder, one_line},
-    key::{KeyName, public_key_from_der},
+    key::KeyName,
     session::{Input, KeyReference, OpenSession, Request, SigningSession},
     session_pool::{PoolSettings, SessionPool},
     signer::{RemoteSigner, SignerState, WrongSignatures},
     speed::{MEASURED_FOR, examine_speed, measure, per_second},
+};
+pub use self::{
+    key::public_key_from_der,
+    store::{Intervals, RemoteStore},
 };
 
 /// The default deadline of a call. A device in the network answers in about 10 ms, and a client waits
