@@ -342,7 +342,7 @@ paths:
     get:
       operationId: getOpenIdMetadata
       summary: Get the metadata
-      description: OpenID Connect Discovery 1.0 section 4.
+      description: OpenID Connect Discovery 1.0 section 4. The issuer's path may also follow this one (RFC 8414 section 5).
       responses: &metadata
         "200":
           description: The metadata
@@ -359,7 +359,7 @@ paths:
     get:
       operationId: getOAuthMetadata
       summary: Get the same metadata
-      description: If the issuer has a path, append it to this one (RFC 8414 section 3.1).
+      description: If the issuer has a path, append it to this one (RFC 8414 section 3.1), or put it before.
       responses: *metadata
   /jwks:
     servers:
@@ -509,7 +509,7 @@ components:
   headers:
     Required: {required: true, schema: {$ref: "#/components/schemas/Text"}}
     NoStore: {required: true, schema: {type: string, const: no-store}}
-    Public: {required: true, schema: {type: string, pattern: "^public, max-age=[0-9]+$"}}
+    Public: {required: true, schema: {type: string, pattern: "^public, max-age=[0-9]+(, stale-if-error=[0-9]+)?$"}}
     AnyOrigin: {required: true, schema: {type: string, const: "*"}}
     RetryAfter: {required: true, description: Seconds, schema: {type: integer, minimum: 1}}
     Nonce: {description: "For the next proof, if the request had one", schema: {$ref: "#/components/schemas/Base64Url"}}

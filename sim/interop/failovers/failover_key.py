@@ -55,7 +55,7 @@ EXPECTED = {
     (Keyfunc.title, "its defaults"): ("5 minutes", NEW_KEY),
     (Keyfunc.title, "a `RefreshInterval` of 30 s"): ("35 s", "for up to 35 s"),
     (Jwx.title, "its defaults"): ("15 minutes", "for up to 15 minutes"),
-    (Jwx.title, "`WithMinInterval(time.Minute)`"): ("5 minutes", "for up to 5 minutes"),
+    (Jwx.title, "`WithMinInterval(time.Minute)`"): ("a minute", "for up to a minute"),
     ("Envoy", "`jwt_authn` and its defaults"): ("10 minutes", "for up to 10 minutes"),
     ("Envoy", "`jwt_authn` and `cache_duration: 30s` with `async_fetch`"): ("35 s", "for up to 35 s"),
 }

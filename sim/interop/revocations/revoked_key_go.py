@@ -24,7 +24,7 @@ CASES = [
     (GoOidc, f"its defaults {ADVISED}", [], True, "at once"),
     (Jwx, "its defaults", [], False, "after about 15 minutes"),
     (Jwx, f"its defaults {ADVISED}", [], True, "after about 15 minutes"),
-    (Jwx, "`WithMinInterval(time.Minute)`", ["-min-interval", "1m"], False, "after about 5 minutes"),
+    (Jwx, "`WithMinInterval(time.Minute)`", ["-min-interval", "1m"], False, "after about 1 minutes"),
     (Keyfunc, "its defaults", [], False, "when the new key signs"),
     (Keyfunc, f"its defaults {ADVISED}", [], True, "at once"),
     (Keyfunc, "a `RefreshInterval` of four minutes", ["-refresh-interval", "4m"], False, "after about 4 minutes"),

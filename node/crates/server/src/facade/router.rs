@@ -1,4 +1,4 @@
-//! The routes of a region's public listener. All endpoints are below the issuer's path. Both
+//! The routes of a region's public listener. All endpoints are below the issuer's path. All
 //! well-known URLs serve the same metadata.
 //!
 //! The endpoints for a region that this one stands in for are below `/for/HOME`. They are closed until
@@ -149,12 +149,13 @@ fn endpoints(facade: &Arc<Facade>) -> Router<Arc<Facade>> {
     };
     let verify = serve(Endpoint::Verify);
     let (documents, for_verifiers) = if facade.policy.home_elsewhere().is_none() {
-        let documents = documents
+        let mut documents = documents
             .route(&at("/jwks/home"), get(keys(KeySet::Home)))
             .route(&at("/jwks/border-grants"), get(keys(KeySet::BorderGrants)))
-            .route(&at("/statuslists/{id}"), get(status_list::answer))
-            .route(&facade.documents.oauth_metadata_path(), get(metadata))
-            .route(&facade.documents.openid_metadata_path(), get(metadata));
+            .route(&at("/statuslists/{id}"), get(status_list::answer));
+        for metadata_path in facade.documents.metadata_paths() {
+            documents = documents.route(&metadata_path, get(metadata));
+        }
         let lists = serve(Endpoint::StatusLists);
         let revocations = serve(Endpoint::RevocationFeed);
         let for_verifiers = Router::new()

@@ -58,7 +58,7 @@ impl Backends {
 
     /// Fetches the metadata, so that the balancer has a copy although no client has asked for it yet.
     async fn save_metadata(&self, node: &HomeNode) {
-        let [path, _] = metadata_paths(&self.issuer_path);
+        let [path, ..] = metadata_paths(&self.issuer_path);
         if let Some(response) = self.get(&format!("{}{path}", node.origin)).await
             && let Ok(body) = response.bytes().await
         {

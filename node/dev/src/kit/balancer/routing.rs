@@ -119,9 +119,14 @@ pub fn route(kind: RequestKind, checks: &Checks) -> Route {
     }
 }
 
-/// Returns the two paths at which a region serves the same metadata.
-pub(super) fn metadata_paths(issuer_path: &str) -> [String; 2] {
-    [format!("{issuer_path}{OPENID_METADATA}"), format!("{OAUTH_METADATA}{issuer_path}")]
+/// Returns the paths at which a region serves the same metadata.
+pub(super) fn metadata_paths(issuer_path: &str) -> [String; 4] {
+    [
+        format!("{issuer_path}{OPENID_METADATA}"),
+        format!("{issuer_path}{OAUTH_METADATA}"),
+        format!("{OPENID_METADATA}{issuer_path}"),
+        format!("{OAUTH_METADATA}{issuer_path}"),
+    ]
 }
 
 /// Returns whether a stand-in may answer for this path below the issuer's.
@@ -208,6 +213,7 @@ mod tests {
         let cases = [
             ("/eu/.well-known/openid-configuration", "", Metadata),
             ("/.well-known/oauth-authorization-server/eu", "", Metadata),
+            ("/eu/.well-known/oauth-authorization-server", "", Metadata),
             ("/eu//.well-known/openid-configuration", "", HomeOnly),
             ("/eu/jwks/home", "", HomeOnly),
             ("/eu/jwks/./%48ome/", "", HomeOnly),

@@ -28,7 +28,7 @@ use super::{
     server::{ServerThread, listener_tls},
 };
 
-/// The age at which the keys are fetched again: the `max-age` of a region's key set.
+/// The age at which the keys are fetched again: the longest for which a region lets a cache keep them.
 const KEYS_KEPT_FOR: Duration = Duration::from_secs(300);
 
 /// The settings of a service.

@@ -44,7 +44,9 @@ pub(super) struct Values {
     issuer_path_bytes: usize,
     grpc_path: &'static str,
     metadata: Quoted,
-    metadata_paths: [Quoted; 2],
+    metadata_paths: Vec<Quoted>,
+    /// The `Cache-Control` of a stand-in's JWK sets.
+    keys_cache: Quoted,
 }
 
 /// A text in single quotes, between which HAProxy gives no character a meaning.
@@ -118,6 +120,8 @@ impl Values {
         let stand_ins = stand_ins(options, compiled)?;
         let mut routes = stand_ins.iter().flat_map(|stand_in| &stand_in.servers);
         let path = &issuer.path;
+        let documents = documents(compiled)?;
+        let metadata_paths = documents.metadata_paths().into_iter().map(|path| Quoted::new(&path));
         Ok(Self {
             region: region.to_owned(),
             changes_user: !options.keep_user,
@@ -133,11 +137,11 @@ impl Values {
             below_issuer: Quoted::new(&format!("{path}/"))?,
             issuer_path_bytes: path.len(),
             grpc_path: GRPC_PATH,
-            metadata: Quoted::new(&metadata(compiled)?)?,
-            metadata_paths: [
-                Quoted::new(&format!("/.well-known/oauth-authorization-server{path}"))?,
-                Quoted::new(&format!("{path}/.well-known/openid-configuration"))?,
-            ],
+            metadata: Quoted::new(&String::from_utf8_lossy(&documents.metadata))?,
+            metadata_paths: metadata_paths.collect::<Result<_, _>>()?,
+            keys_cache: Quoted::new(&String::from_utf8_lossy(
+                documents.token_keys_cache.as_bytes(),
+            ))?,
         })
     }
 
@@ -296,14 +300,12 @@ fn stand_in(options: &Balancer, region: &str, address: &str) -> Result<StandIn, 
     })
 }
 
-/// Returns the metadata that a node publishes for this configuration.
-fn metadata(compiled: &CompiledConfig) -> Result<String, CliError> {
+/// Returns the documents that a node publishes for this configuration.
+fn documents(compiled: &CompiledConfig) -> Result<Documents, CliError> {
     let CompiledConfig { policy, settings, .. } = compiled;
     let of_resources = policy.resources.values().filter_map(|resource| resource.algorithm);
     let signing: BTreeSet<_> = of_resources.chain([settings.keys.algorithm]).collect();
     let every = settings.status_list.publish_every;
-    let documents =
-        Documents::new(policy, &signing, RESPONSE_ALGORITHM, settings.keys.delegated, every)
-            .map_err(|error| CliError::local(&error))?;
-    Ok(String::from_utf8_lossy(&documents.metadata).into_owned())
+    Documents::new(policy, &signing, RESPONSE_ALGORITHM, settings.keys.delegated, every)
+        .map_err(|error| CliError::local(&error))
 }

@@ -25,9 +25,10 @@ use super::{
     state::Facade,
 };
 
-/// The maximum time for which clients may cache a document. New keys are published for longer than
-/// this before they sign: see `rotation::PUBLISHED_BEFORE` of the ledger.
-const DOCUMENT_CACHE: HeaderValue = HeaderValue::from_static("public, max-age=300");
+/// The `Cache-Control` of documents that grant nothing. A stand-in serves no metadata, so a cache may keep its
+/// copy through a failover (RFC 5861 section 4).
+const DOCUMENT_CACHE: HeaderValue =
+    HeaderValue::from_static("public, max-age=300, stale-if-error=86400");
 
 /// Returns a nonce for the next proof, so that clients can avoid a first refusal
 /// (draft-ietf-oauth-attestation-based-client-auth section 6.3). The response does not depend on
@@ -62,11 +63,17 @@ pub(super) async fn in_service(State(facade): State<Arc<Facade>>, request: Reque
 /// Returns a JWK set (RFC 7517 section 5).
 pub(super) fn jwk_set(facade: &Facade, set: KeySet) -> Response {
     let body = json!({ "keys": facade.jwks(set) }).to_string();
-    document(body.into(), "application/jwk-set+json")
+    let cache = match set {
+        KeySet::Tokens => &facade.documents.token_keys_cache,
+        KeySet::Home | KeySet::StatusLists | KeySet::BorderGrants => {
+            &facade.documents.other_keys_cache
+        }
+    };
+    document(body.into(), "application/jwk-set+json", cache.clone())
 }
 
 pub(super) async fn metadata(State(facade): State<Arc<Facade>>) -> Response {
-    document(facade.documents.metadata.clone(), "application/json")
+    document(facade.documents.metadata.clone(), "application/json", DOCUMENT_CACHE)
 }
 
 /// Serves the page that `error_uri` points to: the entry in the error catalogue.
@@ -94,7 +101,7 @@ pub(super) async fn authorize(State(facade): State<Arc<Facade>>) -> Response {
 /// Returns the entry of the error catalogue as plain text.
 fn explanation_response(id: RefusalId) -> Response {
     let text = format!("{id}\n\n{}\n{}\n", id.description(), id.remedy());
-    document(text.into(), "text/plain; charset=utf-8")
+    document(text.into(), "text/plain; charset=utf-8", DOCUMENT_CACHE)
 }
 
 /// Creates the refusal of a request without credentials, and counts it.
@@ -109,10 +116,10 @@ fn refusal_response(facade: &Facade, request: &Request, id: RefusalId) -> Respon
 }
 
 /// Returns a public document, which clients and proxies may cache.
-fn document(body: Bytes, media: &'static str) -> Response {
+fn document(body: Bytes, media: &'static str, cache: HeaderValue) -> Response {
     let mut response = body.into_response();
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(media));
-    headers.insert(CACHE_CONTROL, DOCUMENT_CACHE);
+    headers.insert(CACHE_CONTROL, cache);
     response
 }

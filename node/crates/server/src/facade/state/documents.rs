@@ -20,13 +20,29 @@ use exequatur_verify::jose::{Algorithm, PublicKey, VerifiableAlgorithm, base64_p
 use http::{HeaderValue, Uri, uri::Scheme};
 use serde_json::{Map, Value, json};
 
+/// The longest time for which a cache serves a JWK set, in seconds, also while the region fails. It bounds
+/// how long a revoked key stays there. New keys are published for longer than this before they sign: see
+/// `rotation::PUBLISHED_BEFORE` of the ledger.
+const KEYS_KEPT_MAX: u32 = 300;
+/// The time after which a cache asks for a JWK set again. A verifier's own cache adds to it.
+const KEYS_FRESH: u32 = 60;
+/// The longest such time for a set that can get a failover key. That key signs as soon as it is published,
+/// and an operator can evacuate a running region at once, whatever `failover.after` is.
+const FAILOVER_KEYS_FRESH_MAX: u32 = 10;
+/// The names of the metadata below `/.well-known`.
+const METADATA_NAMES: [&str; 2] = ["oauth-authorization-server", "openid-configuration"];
+
 /// The public documents and their paths.
 #[derive(Clone, Debug)]
 pub struct Documents {
-    /// The metadata, which is the same at both URLs.
+    /// The metadata, which is the same at all its URLs.
     pub metadata: Bytes,
     /// The `Cache-Control` header of status lists, which allows caching until the next publication.
     pub list_cache: HeaderValue,
+    /// The `Cache-Control` header of the JWK set at `jwks_uri`.
+    pub token_keys_cache: HeaderValue,
+    /// The same for the other sets, which no failover changes.
+    pub other_keys_cache: HeaderValue,
     /// True if the JWK set contains a certificate of each key.
     pub certificates: bool,
     /// The path of the issuer or of the stand-in's address, without a trailing slash. Every endpoint
@@ -76,21 +92,22 @@ impl Documents {
                 publish_every.seconds()
             ))
             .unwrap_or(HeaderValue::from_static("no-cache")),
+            token_keys_cache: keys_cache(token_keys_fresh(policy)),
+            other_keys_cache: keys_cache(KEYS_FRESH),
             certificates: false,
             base_path: uri.path().trim_end_matches('/').to_owned(),
         })
     }
 
-    /// Returns the metadata path of RFC 8414 section 3.1: the well-known part is between host and
-    /// path.
-    pub(crate) fn oauth_metadata_path(&self) -> String {
-        format!("/.well-known/oauth-authorization-server{}", self.base_path)
-    }
-
-    /// Returns the metadata path of OpenID Connect Discovery section 4: the well-known part follows
-    /// the issuer.
-    pub(crate) fn openid_metadata_path(&self) -> String {
-        format!("{}/.well-known/openid-configuration", self.base_path)
+    /// Returns the paths of the metadata. The well-known part is between host and path by RFC 8414 section
+    /// 3.1, and follows the issuer by OpenID Connect Discovery section 4. Clients use either place with
+    /// either name (RFC 8414 section 5).
+    #[must_use]
+    pub fn metadata_paths(&self) -> BTreeSet<String> {
+        let base = &self.base_path;
+        let places =
+            |name| [format!("/.well-known/{name}{base}"), format!("{base}/.well-known/{name}")];
+        METADATA_NAMES.into_iter().flat_map(places).collect()
     }
 
     /// Returns the members of a JWK set (RFC 7517 section 4), with their certificates if the region
@@ -108,6 +125,24 @@ impl Documents {
         };
         published.into_iter().map(jwk).collect()
     }
+}
+
+/// Returns the time after which a cache asks for the set at `jwks_uri` again, in seconds.
+fn token_keys_fresh(policy: &RegionPolicy) -> u32 {
+    if policy.stand_ins.is_empty() && policy.home_elsewhere().is_none() {
+        return KEYS_FRESH;
+    }
+    // A copy from just before the loss is then stale well before the evacuation.
+    let half = |after: Ttl| (after.seconds() / 2).clamp(1, FAILOVER_KEYS_FRESH_MAX);
+    policy.failover_after.map_or(FAILOVER_KEYS_FRESH_MAX, half)
+}
+
+/// Returns the `Cache-Control` of a JWK set. With `stale-if-error` (RFC 5861 section 4), a cache bridges the
+/// time between a loss and the evacuation.
+fn keys_cache(fresh: u32) -> HeaderValue {
+    let stale = KEYS_KEPT_MAX.saturating_sub(fresh);
+    HeaderValue::from_str(&format!("public, max-age={fresh}, stale-if-error={stale}"))
+        .unwrap_or(HeaderValue::from_static("no-cache"))
 }
 
 fn metadata(policy: &RegionPolicy, signing: &BTreeSet<Algorithm>, answers: Algorithm) -> Value {

@@ -7,7 +7,9 @@ use std::{pin::pin, sync::Arc};
 
 use axum::extract::Request;
 use exequatur_consensus::consensus::SharedLedger;
-use exequatur_core::{fixed::List, oauth::GRANT_REFRESH_TOKEN, refusal, region::RegionId};
+use exequatur_core::{
+    fixed::List, oauth::GRANT_REFRESH_TOKEN, refusal, region::RegionId, time::Ttl,
+};
 use exequatur_exchange::{
     seal::{ClaimsDigest, SealKeys},
     token::{OpaqueOrigin, OpaqueToken, OpaqueUse},
@@ -63,6 +65,12 @@ fn home_policy() -> RegionPolicy {
     policy.stand_ins.insert(RegionId::new("us-east").unwrap());
     policy.resources.get_mut(BANK).unwrap().form = TokenForm::Wrapped;
     policy
+}
+
+/// Returns the answer of a region's public listener to a request for a document.
+async fn document(lab: &Lab, path: &str) -> Answer {
+    let request = with_form(Request::get(path), &[]);
+    read(router(Arc::clone(&lab.facade)).oneshot(request).await.unwrap()).await
 }
 
 /// Returns a lab whose endpoints are those of a stand-in that serves the region of this policy.
@@ -262,10 +270,7 @@ async fn a_serving_stand_in_publishes_the_keys_of_the_home_region_and_nothing_th
     let mut regions = Regions::start().await;
     regions.evacuate(1);
     assert_eq!(regions.get("/in-service").await.status, 204);
-    let at_home = async |path: &str| {
-        let request = with_form(Request::get(path), &[]);
-        read(router(Arc::clone(&regions.home.facade)).oneshot(request).await.unwrap()).await
-    };
+    let at_home = async |path: &str| document(&regions.home, path).await;
     let kid = header_of(&regions.token(ORDERS).await)["kid"].clone();
     let lists_key =
         |set: &Answer| set.json["keys"].as_array().unwrap().iter().any(|key| key["kid"] == kid);
@@ -422,4 +427,94 @@ async fn a_node_that_lacks_the_evacuation_catches_up_before_it_decides() {
     assert_eq!(asked.as_mut().now_or_never(), None);
     home.facade.shared.revocations.ledger().replace(regions.world.ledger.clone());
     assert!(asked.await);
+}
+
+#[tokio::test]
+async fn a_removed_stand_in_leaves_the_key_set_and_its_tokens_end() {
+    let mut regions = Regions::start().await;
+    regions.evacuate(1);
+    let token = regions.token(ORDERS).await;
+    // The third use finds the token in the cache.
+    for _ in 0..3 {
+        assert!(regions.is_active_at_home(&token).await);
+    }
+    let scope = ConfigScope::WithdrawnStandIns(List::new(vec![region(2)]).unwrap());
+    regions.commit(1, Command::AnnounceConfig(AnnounceConfig { policy: ledger::policy(1), scope }));
+    regions.pass(0);
+    let kid = header_of(&token)["kid"].as_str().unwrap().to_owned();
+    assert!(!document(&regions.home, "/jwks").await.body.contains(&kid));
+    assert!(!regions.is_active_at_home(&token).await);
+}
+
+#[tokio::test]
+async fn an_evacuated_region_answers_a_cached_user_as_a_new_one() {
+    let mut regions = Regions::start().await;
+    let shared = regions.home.facade.shared.clone();
+    regions.home.facade_mut().issuance_gate = IssuanceGate::for_member(
+        shared.revocations.ledger().clone(),
+        region(1),
+        Arc::clone(regions.home.facade.issuer.keys()),
+        ledger::policy(1).digest,
+        Arc::clone(&shared.clock),
+        Arc::new(Drills::new(shared.clock)),
+    );
+    let [cached, new] = ["1", "2"].map(|id| regions.home.provider_token(id));
+    let check = async |regions: &Regions, token: &str| {
+        let form = [("token", token), ("resource", ORDERS), ("exchange", "true")];
+        let request = with_form(by_gateway().uri("/verify"), &form);
+        let routes = router(Arc::clone(&regions.home.facade));
+        read(routes.oneshot(request).await.unwrap()).await
+    };
+    let first = check(&regions, &cached).await;
+    assert_eq!(first.status, 200, "{first:?}");
+    regions.evacuate(1);
+    for token in [&new, &cached] {
+        assert_eq!(check(&regions, token).await.error(), (503, "region_out_of_service".to_owned()));
+    }
+    let regional = first.header("authorization").strip_prefix("Bearer ").unwrap();
+    assert_eq!(check(&regions, regional).await.status, 200, "it still checks what it has issued");
+    regions.bring_back();
+    let again = check(&regions, &cached).await;
+    assert_eq!(again.header("authorization"), first.header("authorization"), "no cold cache");
+}
+
+#[tokio::test]
+async fn a_cache_hides_neither_a_failover_key_nor_a_revocation_for_long() {
+    let usual = "public, max-age=60, stale-if-error=240";
+    let short = "public, max-age=10, stale-if-error=290";
+    let after = |seconds| RegionPolicy {
+        failover_after: Some(Ttl::from_seconds(seconds)),
+        ..home_policy()
+    };
+    for (policy, expected) in [
+        (after(15), "public, max-age=7, stale-if-error=293"),
+        (after(1), "public, max-age=1, stale-if-error=299"),
+        (after(1_800), short),
+        (home_policy(), short),
+        (policy(), usual),
+    ] {
+        let lab = Lab::start_as(policy, SharedLedger::empty()).await;
+        assert_eq!(document(&lab, "/jwks").await.header("cache-control"), expected);
+        for path in ["/jwks/home", "/jwks/status-lists", "/jwks/border-grants"] {
+            assert_eq!(document(&lab, path).await.header("cache-control"), usual);
+        }
+    }
+    let mut regions = Regions::start().await;
+    regions.evacuate(1);
+    assert_eq!(regions.get("/jwks").await.header("cache-control"), short);
+}
+
+#[tokio::test]
+async fn the_metadata_of_an_issuer_with_a_path_is_at_every_well_known_address() {
+    let issuer = "https://eu.id.example/a/b".to_owned();
+    let policy = RegionPolicy { issuer: issuer.clone(), ..home_policy() };
+    let lab = Lab::start_as(policy, SharedLedger::empty()).await;
+    for name in ["oauth-authorization-server", "openid-configuration"] {
+        for path in [format!("/a/b/.well-known/{name}"), format!("/.well-known/{name}/a/b")] {
+            let answer = document(&lab, &path).await;
+            assert_eq!((answer.status, &answer.json["issuer"]), (200, &json!(issuer)), "{path}");
+            assert!(answer.header("cache-control").contains("stale-if-error"));
+        }
+        assert_eq!(document(&lab, &format!("/.well-known/{name}")).await.status, 404);
+    }
 }
