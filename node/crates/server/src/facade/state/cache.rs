@@ -158,6 +158,10 @@ struct ByBytes;
 #[derive(Clone)]
 struct CountedEvictions(Counter);
 
+/// The key that an insertion writes.
+#[derive(Default)]
+struct Insertion(Option<Key>);
+
 impl CacheMemory {
     /// Creates the memory for a budget of `bytes`. It is allocated as it fills.
     pub(crate) fn new(bytes: u64, meters: TokenCacheMeters) -> Self {
@@ -290,7 +294,8 @@ impl<T: Cached> TokenCache<T> {
         let entry = Entry { token: Arc::<T>::clone(token), until, bytes, is_stored, provider_key };
         let admission = lock(&self.table.admission);
         if admission.generation == since {
-            self.table.entries.insert(self.key(digest), entry);
+            let key = self.key(digest);
+            self.table.entries.insert_with_lifecycle(key, entry, &mut Insertion(Some(key)));
         }
     }
 
@@ -347,10 +352,13 @@ impl Weighter<Key, Entry> for ByBytes {
 }
 
 impl Lifecycle<Key, Entry> for CountedEvictions {
-    type RequestState = ();
+    type RequestState = Insertion;
 
-    fn on_evict(&self, (): &mut (), _: Key, _: Entry) {
-        self.0.inc();
+    fn on_evict(&self, insertion: &mut Insertion, key: Key, _: Entry) {
+        // The library also reports the entry that a renewed token replaces, which is no lack of room.
+        if insertion.0 != Some(key) {
+            self.0.inc();
+        }
     }
 }
 

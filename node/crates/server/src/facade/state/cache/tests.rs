@@ -139,3 +139,12 @@ fn no_entry_is_found_by_another_partition_or_as_another_kind() {
     let other_kind = TokenCache { kind: 1, ..fixture.cache.clone() };
     assert_eq!([other_region, other_kind].map(|cache| cache.find(&digest(1), NOW)), [None, None]);
 }
+
+#[test]
+fn a_renewed_token_is_no_eviction() {
+    let fixture = Fixture::new();
+    for _ in 0..3 {
+        fixture.keep(1, fixture.terms());
+    }
+    assert_eq!(fixture.memory.meters.evictions.get(), 0);
+}
