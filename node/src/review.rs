@@ -5,9 +5,10 @@ use std::{io, path::PathBuf};
 
 use clap::Args;
 use exequatur_exchange::policy_tests::PolicyTests;
+use exequatur_platform::user_file;
 use exequatur_policy::{
     change::{Count, Difference, IrreversibleChange, Outflow, Permit},
-    config::ChangedValue,
+    config::{ChangedValue, FILE_BYTES_MAX},
 };
 use serde::Serialize;
 
@@ -46,7 +47,7 @@ impl Test {
             let local = |error: &dyn std::fmt::Display| {
                 CliError::new(Exit::Local, format_args!("`{file}`: {error}"))
             };
-            let text = std::fs::read_to_string(path).map_err(|error| local(&error))?;
+            let text = user_file::read_text(path, FILE_BYTES_MAX).map_err(|error| local(&error))?;
             let cases = PolicyTests::parse(&text).map_err(|error| local(&error))?;
             for case in &cases.cases {
                 let found = cases.judge(case, &compiled.policy, algorithm, now);

@@ -1,17 +1,18 @@
-//! Reads tokens and key sets from files. A token is a secret and never an argument.
+//! Reads tokens, secrets and key sets from files. A token is a secret and never an argument.
 
-use std::{
-    io::{self, Read as _},
-    path::Path,
-};
+use std::{io, path::Path};
 
+use exequatur_core::user_text;
+use exequatur_platform::user_file;
 use exequatur_verify::jose::{JwkSet, TOKEN_BYTES_MAX, UnverifiedJws};
 use zeroize::Zeroizing;
 
-use super::{CliError, Exit};
+use super::{CliError, Exit, stream::is_stream};
 
 /// The maximum size of a JWK set, the same as for a node.
-const JWKS_BYTES_MAX: u64 = 256 * 1024;
+const JWKS_BYTES_MAX: usize = 256 * 1024;
+/// The maximum size of a file with one value. The longest token fits, in UTF-16 and with its header's name.
+const VALUE_FILE_BYTES_MAX: usize = 4 * TOKEN_BYTES_MAX;
 
 /// Reads a token from a file or from standard input.
 ///
@@ -34,18 +35,22 @@ pub(super) fn read_token_text(path: &Path) -> Result<Zeroizing<String>, CliError
                    name a file that holds it, or `-` for standard input";
         return Err(CliError::new(Exit::Local, why));
     }
-    // The two further bytes are for a line ending.
-    let limit = TOKEN_BYTES_MAX as u64 + 2;
-    let mut text = Zeroizing::new(String::new());
-    let read = if path.as_os_str() == "-" {
-        io::stdin().take(limit).read_to_string(&mut text)
+    user_text::token(&read_value_file(path)?).map_err(|error| CliError::unread(path, error))
+}
+
+/// Reads a client's secret from a file or from standard input. Unlike a token, it may have quotation marks.
+pub(super) fn read_secret(path: &Path) -> Result<Zeroizing<String>, CliError> {
+    user_text::value(&read_value_file(path)?).map_err(|error| CliError::unread(path, error))
+}
+
+/// Reads a file with one value, or standard input for `-`.
+pub(super) fn read_value_file(path: &Path) -> Result<Zeroizing<Vec<u8>>, CliError> {
+    let read = if is_stream(path) {
+        user_file::read_stream(io::stdin(), VALUE_FILE_BYTES_MAX)
     } else {
-        std::fs::File::open(path).and_then(|file| file.take(limit).read_to_string(&mut text))
+        user_file::read(path, VALUE_FILE_BYTES_MAX)
     };
-    read.map_err(|error| CliError::unread(path, error))?;
-    let trimmed = text.trim_end().len();
-    text.truncate(trimmed);
-    Ok(text)
+    read.map_err(|error| CliError::unread(path, error))
 }
 
 /// Reads a JWK set from a file.
@@ -53,12 +58,11 @@ pub(super) fn read_token_text(path: &Path) -> Result<Zeroizing<String>, CliError
 /// # Errors
 /// The file cannot be read, or contains no usable set.
 pub fn read_jwks(path: &Path) -> Result<JwkSet, CliError> {
-    let mut bytes = Vec::new();
-    std::fs::File::open(path)
-        .and_then(|file| file.take(JWKS_BYTES_MAX).read_to_end(&mut bytes))
-        .map_err(|error| CliError::unread(path, error))?;
-    JwkSet::parse(&bytes).map_err(|error| {
-        let path = path.display();
-        CliError::new(Exit::Local, format_args!("`{path}` is not a usable JWK set: {error}"))
-    })
+    let text = user_file::read_text(path, JWKS_BYTES_MAX);
+    JwkSet::parse(text.map_err(|error| CliError::unread(path, error))?.as_bytes()).map_err(
+        |error| {
+            let path = path.display();
+            CliError::new(Exit::Local, format_args!("`{path}` is not a usable JWK set: {error}"))
+        },
+    )
 }

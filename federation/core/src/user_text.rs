@@ -2,8 +2,16 @@
 //!
 //! Editors on Windows write a byte order mark, and `>` of Windows PowerShell writes UTF-16.
 
+mod pem;
+mod stream;
+
 use encoding_rs::{Encoding, UTF_8};
 use zeroize::Zeroizing;
+
+pub use self::{
+    pem::{PemError, pem},
+    stream::DecodedStream,
+};
 
 /// Why bytes are no text. It quotes nothing, because they may be a secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

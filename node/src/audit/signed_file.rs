@@ -1,6 +1,6 @@
 //! `exequatur audit verify STATEMENT`: verifies a region's signed statement, in any region.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{collections::BTreeMap, path::Path};
 
 use exequatur_drill::Verdict;
 use exequatur_evidence::{
@@ -8,12 +8,18 @@ use exequatur_evidence::{
     statements::{IssuerClaim, Judgement, Statement, signer_of},
 };
 use exequatur_ledger::{KeyPurpose, KeyState, KeyThumbprint};
+use exequatur_platform::user_file;
 use exequatur_server::admin::{
     audit::GetKeyHistory, revisions::GetFederationDocument, status::GetStatus,
 };
 use serde_json::{Value, json};
 
-use super::super::{CliError, Output, connection::Connection, output::escape_controls};
+use crate::{
+    CliError, Output, connection::Connection, output::escape_controls, token::read_token_text,
+};
+
+/// The maximum size in bytes of the file that a statement is about, such as the report of a drill.
+const FILE_BYTES_MAX: usize = 64 << 20;
 
 /// Verifies the statement in the file `path`, and that it is about `file`. The node says whose key has
 /// signed it.
@@ -23,9 +29,15 @@ pub(super) fn verify(
     node: &Connection,
     output: &mut Output<'_>,
 ) -> Result<(), CliError> {
-    let read = |path: &Path| fs::read(path).map_err(|error| CliError::unread(path, error));
-    let text = String::from_utf8_lossy(&read(path)?).into_owned();
+    let text = read_token_text(path).map_err(|error| {
+        let way_out =
+            "without `--keys FILE`, it is taken for a signed statement, and not for a bundle";
+        CliError::new(error.exit, format_args!("{error}\n{way_out}"))
+    })?;
     let statement = Statement::verify(&text).map_err(CliError::from_audit)?;
+    // The statement has the digest of the bytes, so they are not decoded.
+    let read =
+        |path| user_file::read(path, FILE_BYTES_MAX).map_err(|error| CliError::unread(path, error));
     let file = file.map(read).transpose()?;
     if let Some(file) = &file {
         statement.check_file(file).map_err(CliError::from_audit)?;
@@ -34,8 +46,9 @@ pub(super) fn verify(
     let regions = node.send(&GetFederationDocument {})?.regions.into_iter();
     let issuers: BTreeMap<_, _> =
         regions.map(|(name, region)| (name.to_string(), region.profile.issuer)).collect();
-    let judgement =
-        statement.judge(&region, &issuers, file.as_deref()).map_err(CliError::from_audit)?;
+    let judgement = statement
+        .judge(&region, &issuers, file.as_deref().map(Vec::as_slice))
+        .map_err(CliError::from_audit)?;
     let Judgement { issuer, drill: verdict, .. } = judgement;
     let checked = json!({
         "region": region,

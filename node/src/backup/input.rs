@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeSet,
     fmt::Display,
-    fs::{self, File},
+    fs,
     io::{self, BufRead, BufReader, Write},
     path::{Path, PathBuf},
 };
@@ -15,6 +15,7 @@ use exequatur_keystore::recovery::SHARE_BYTES_MAX;
 use exequatur_platform::{
     error_chain::with_causes,
     private_file::{self, PrivateFileError},
+    user_file::{FileFault, UserFile},
 };
 use exequatur_store::SqliteImage;
 use zeroize::Zeroizing;
@@ -77,7 +78,7 @@ impl BackupInput {
         let checked = if is_stream(&self.file) {
             IntactBackup::check(&mut io::stdin().lock())
         } else {
-            let file = File::open(&self.file).map_err(|e| CliError::unread(&self.file, e))?;
+            let file = UserFile::open(&self.file).map_err(|e| CliError::unread(&self.file, e))?;
             IntactBackup::check(&mut BufReader::new(file))
         };
         checked.map_err(|error| self.refused(with_causes(&error)))
@@ -104,7 +105,7 @@ impl BackupInput {
         let opened = if is_stream(&self.file) {
             Backup::open(&mut stdin, shares, database)
         } else {
-            let file = File::open(&self.file).map_err(|e| CliError::unread(&self.file, e))?;
+            let file = UserFile::open(&self.file).map_err(|e| CliError::unread(&self.file, e))?;
             Backup::open(&mut BufReader::new(file), shares, database)
         };
         let mut backup = opened.map_err(|error| self.refused(with_causes(&error)))?;
@@ -164,7 +165,7 @@ impl BackupInput {
 }
 
 fn add_erasures(backup: &mut Backup, path: &Path, shares: [&[u8]; 2]) -> Result<(), BackupError> {
-    let file = File::open(path).map_err(BackupError::Read)?;
+    let file = UserFile::open(path).map_err(BackupError::Read)?;
     backup.add_erasures_of(&mut BufReader::new(file), shares)
 }
 
@@ -186,8 +187,44 @@ fn next_share(input: &mut dyn BufRead) -> Result<Zeroizing<Vec<u8>>, CliError> {
     let mut share = Zeroizing::new(Vec::with_capacity(SHARE_BYTES_MAX));
     let mut limited = io::Read::take(&mut *input, SHARE_BYTES_MAX as u64);
     limited.read_until(b'}', &mut share).map_err(failed)?;
-    while input.fill_buf().map_err(failed)?.first().is_some_and(u8::is_ascii_whitespace) {
+    if share.len() == SHARE_BYTES_MAX {
+        let fault = FileFault::TooLong { max: SHARE_BYTES_MAX };
+        return Err(CliError::new(
+            Exit::Local,
+            format_args!("standard input has no share: {fault}"),
+        ));
+    }
+    // In UTF-16, each character of a share has a zero byte, and that of the brace may still follow.
+    let is_wide = share.contains(&0);
+    if is_wide && share.len() % 2 == 1 {
+        share.push(0);
+    }
+    let is_blank = |byte: &u8| byte.is_ascii_whitespace() || (is_wide && *byte == 0);
+    while input.fill_buf().map_err(failed)?.first().is_some_and(is_blank) {
         input.consume(1);
     }
     Ok(share)
+}
+
+#[cfg(test)]
+mod tests {
+    use exequatur_core::user_text;
+
+    use super::*;
+
+    #[test]
+    fn shares_on_standard_input_may_be_saved_on_windows() {
+        let marked = "\u{feff}{\"a\":1}\r\n";
+        let wide =
+            |bytes_of: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(bytes_of).collect();
+        let shares: [Vec<u8>; 3] = [wide(u16::to_le_bytes), wide(u16::to_be_bytes), marked.into()];
+        let input = [shares.concat().as_slice(), b"backup"].concat();
+        let mut rest = input.as_slice();
+        for _ in shares {
+            assert_eq!(user_text::decode(&next_share(&mut rest).unwrap()).unwrap(), "{\"a\":1}");
+        }
+        assert_eq!(rest, b"backup");
+        let endless = next_share(&mut BufReader::new(io::repeat(0))).unwrap_err();
+        assert!(endless.to_string().contains("longer than 65536 bytes"));
+    }
 }

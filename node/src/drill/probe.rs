@@ -33,8 +33,11 @@ use tokio::time::sleep;
 
 use super::report::{Report, ReportOutput, WrittenReport};
 use crate::{
-    CliError, Exit, Format, Output, connection::Connection, fetcher::fetcher, run::runtime,
-    token::read_token_text,
+    CliError, Exit, Format, Output,
+    connection::Connection,
+    fetcher::fetcher,
+    run::runtime,
+    token::{read_secret, read_token_text},
 };
 
 /// The time between the beginnings of two calls.
@@ -130,7 +133,7 @@ impl ProbeArguments {
         // joined.
         let encode =
             |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
-        let pair = format!("{}:{}", encode(client), encode(&read_token_text(file)?));
+        let pair = format!("{}:{}", encode(client), encode(&read_secret(file)?));
         let ca_file = self.probe_ca_file.as_deref().map(std::path::absolute).transpose()?;
         // The region's proxy, and its files, are for the region's machines.
         let egress = egress(configured);

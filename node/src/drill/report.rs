@@ -15,7 +15,7 @@ use exequatur_core::{
 };
 use exequatur_drill::{Figures, NODE_LOST, Observation, Verdict};
 use exequatur_ledger::drill::Drill;
-use exequatur_platform::clock::rfc3339;
+use exequatur_platform::{clock::rfc3339, user_file};
 use exequatur_server::admin::{
     drills::{AttestReport, GetDrillRecords},
     revisions::GetFederationDocument,
@@ -33,6 +33,9 @@ use super::{
     },
     elsewhere::RegionDrills,
 };
+
+/// The maximum size in bytes of a file of `--clients`. It holds about a million requests.
+const OBSERVATIONS_BYTES_MAX: usize = 128 << 20;
 
 /// The time after its start within which a node records the figures of `leader-loss`.
 const RECORDED_WITHIN: Ttl = Ttl::from_seconds(120);
@@ -332,7 +335,8 @@ impl Report {
         let mut all = Vec::new();
         for file in &self.clients {
             let name = file.display();
-            let text = fs::read_to_string(file).map_err(|error| CliError::unread(file, error))?;
+            let text = user_file::read_text(file, OBSERVATIONS_BYTES_MAX)
+                .map_err(|error| CliError::unread(file, error))?;
             for (at, line) in text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
                 all.push(serde_json::from_str(line).map_err(|error| {
                     let text = format_args!("`{name}`, line {}: {error}", at + 1);

@@ -14,6 +14,7 @@ use exequatur_ledger::{
     membership::{BallotFile, LogEnd, NodeId, RecoveryFacts, RecoveryRefusal, Registration},
 };
 use exequatur_membership::{Survivor, addresses, open_key_store, registrations, with_own_identity};
+use exequatur_platform::user_file;
 use exequatur_policy::federation::FederationDocument;
 use exequatur_server::node::Host;
 use serde::Serialize;
@@ -27,7 +28,7 @@ use crate::{
 };
 
 /// The most that is read from standard input. A ballot has less than 200 bytes.
-const BALLOTS_BYTES_MAX: u64 = 128 * 1024;
+const BALLOTS_BYTES_MAX: usize = 128 * 1024;
 
 #[derive(Debug, Default, Args)]
 #[group(conflicts_with_all = [
@@ -241,8 +242,7 @@ fn ballot(path: &Path) -> Result<BallotFile, CliError> {
 
 /// Splits standard input into ballots. Their signatures are not checked here.
 fn read_ballots(input: impl Read) -> Result<Vec<BallotFile>, CliError> {
-    let mut bytes = Vec::new();
-    input.take(BALLOTS_BYTES_MAX).read_to_end(&mut bytes).map_err(|error| {
+    let bytes = user_file::read_stream(input, BALLOTS_BYTES_MAX).map_err(|error| {
         CliError::new(Exit::Local, format_args!("standard input cannot be read: {error}"))
     })?;
     let mut ballots = Vec::new();

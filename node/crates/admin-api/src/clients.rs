@@ -14,8 +14,9 @@ use arc_swap::ArcSwap;
 use exequatur_audit::Event;
 use exequatur_core::time::UnixTime;
 use exequatur_platform::{
-    net::{certificate::pair::read_at_most, tls::provider},
+    net::{certificate::pem, tls::provider},
     telemetry::metrics::Metrics,
+    user_file,
 };
 use exequatur_verify::jose::sha256;
 use rustls::{
@@ -26,15 +27,10 @@ use rustls::{
         danger::{ClientCertVerified, ClientCertVerifier},
     },
 };
-use rustls_pki_types::{
-    CertificateDer, UnixTime as TlsTime,
-    pem::{self, PemObject as _},
-};
+use rustls_pki_types::{CertificateDer, UnixTime as TlsTime};
+use zeroize::Zeroizing;
 
 use super::AdminService;
-
-/// The maximum size of the file in bytes. About fifty certificates fit.
-const PEM_BYTES_MAX: u64 = 256 * 1024;
 
 /// The verifier for the next handshake.
 pub(super) struct CurrentClients(ArcSwap<Arc<dyn ClientCertVerifier>>);
@@ -53,10 +49,8 @@ pub(super) struct ClientsWatch {
 pub enum ClientsError {
     #[error("`{}` (`admin.client_ca`) cannot be read", path.display())]
     Read { path: PathBuf, source: io::Error },
-    #[error("`{}` (`admin.client_ca`) is longer than {PEM_BYTES_MAX} bytes", path.display())]
-    TooLong { path: PathBuf },
     #[error("`{}` (`admin.client_ca`) is not a PEM file", path.display())]
-    Pem { path: PathBuf, source: pem::Error },
+    Pem { path: PathBuf, source: io::Error },
     #[error("`{}` (`admin.client_ca`) contains no usable CA certificate: {reason}", path.display())]
     Unusable { path: PathBuf, reason: String },
     #[error("the audit log cannot record the new content of `{}` (`admin.client_ca`): {reason}", path.display())]
@@ -130,22 +124,18 @@ impl CurrentClients {
     }
 }
 
-async fn read(path: &Path) -> Result<Vec<u8>, ClientsError> {
-    // One further byte distinguishes a file that is too long from one of the maximum length.
-    let read = read_at_most(path.to_owned(), PEM_BYTES_MAX + 1).await;
-    let bytes = read.map_err(|source| ClientsError::Read { path: path.to_owned(), source })?;
-    if bytes.len() as u64 > PEM_BYTES_MAX {
-        return Err(ClientsError::TooLong { path: path.to_owned() });
-    }
-    Ok(bytes)
+async fn read(path: &Path) -> Result<Zeroizing<Vec<u8>>, ClientsError> {
+    let read = user_file::read_regular_async(path, pem::AUTHORITIES_BYTES_MAX).await;
+    read.map_err(|source| ClientsError::Read { path: path.to_owned(), source })
 }
 
 fn verifier(path: &Path, bytes: &[u8]) -> Result<Arc<dyn ClientCertVerifier>, ClientsError> {
     let unusable = |reason: String| ClientsError::Unusable { path: path.to_owned(), reason };
     let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_slice_iter(bytes) {
-        let certificate =
-            certificate.map_err(|source| ClientsError::Pem { path: path.to_owned(), source })?;
+    let listed = pem::certificates(bytes);
+    for certificate in
+        listed.map_err(|source| ClientsError::Pem { path: path.to_owned(), source })?
+    {
         roots.add(certificate).map_err(|error| unusable(error.to_string()))?;
     }
     let built = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider()).build();

@@ -11,20 +11,22 @@ use std::{
 use bytes::Bytes;
 use exequatur_core::time::UnixTime;
 use exequatur_platform::{
+    clock::rfc3339,
     net::{
-        certificate::pair::{KEY_BYTES_MAX, validity},
+        certificate::{
+            pair::{CHAIN_BYTES_MAX, KEY_BYTES_MAX, validity},
+            pem,
+        },
         tls::hybrid_first_provider,
     },
     private_file::{self, PrivateFileError},
+    user_file,
 };
 use http_body_util::Full;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use rustls::{ClientConfig, RootCertStore, version::TLS13};
-use rustls_pki_types::{
-    CertificateDer, PrivateKeyDer, ServerName,
-    pem::{self, PemObject as _},
-};
+use rustls_pki_types::{CertificateDer, ServerName};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpStream, UnixStream},
@@ -82,13 +84,13 @@ pub enum ConnectError {
     #[error("`{address}` is not a host and port such as `eu1.example:8444`")]
     Address { address: String },
     #[error("`{}` is not the PEM file that is expected here", path.display())]
-    File { path: PathBuf, source: pem::Error },
+    File { path: PathBuf, source: io::Error },
     #[error(transparent)]
     Key(#[from] PrivateFileError),
     #[error(
-        "nothing was sent, because certificate {number} in `{}` is valid from {not_before} to \
-         {not_after}, but it is {now}: renew the certificate, or set this machine's clock",
-        path.display()
+        "nothing was sent, because certificate {number} in `{}` is valid from {} to {}, but it is {}: \
+         renew the certificate, or set this machine's clock",
+        path.display(), rfc3339(*not_before), rfc3339(*not_after), rfc3339(*now)
     )]
     OutOfDate {
         path: PathBuf,
@@ -166,17 +168,16 @@ fn client_config(files: &OperatorCredentials) -> Result<ClientConfig, ConnectErr
         let path = path.to_owned();
         move |source| ConnectError::File { path, source }
     };
-    let certificates = |path: &Path| {
-        let read = CertificateDer::pem_file_iter(path).map_err(file(path))?;
-        read.collect::<Result<Vec<_>, _>>().map_err(file(path))
+    let certificates = |path: &Path, max| {
+        user_file::read(path, max).and_then(|bytes| pem::certificates(&bytes)).map_err(file(path))
     };
     let mut roots = RootCertStore::empty();
-    for certificate in certificates(&files.ca)? {
+    for certificate in certificates(&files.ca, pem::AUTHORITIES_BYTES_MAX)? {
         roots.add(certificate).map_err(ConnectError::Tls)?;
     }
     let key = private_file::read(&files.private_key, 1, KEY_BYTES_MAX)?;
-    let key = PrivateKeyDer::from_pem_slice(&key).map_err(file(&files.private_key))?;
-    let chain = certificates(&files.certificate)?;
+    let key = pem::private_key(&key).map_err(file(&files.private_key))?;
+    let chain = certificates(&files.certificate, CHAIN_BYTES_MAX)?;
     check_dates(&files.certificate, &chain)?;
     let mut config = ClientConfig::builder_with_provider(hybrid_first_provider())
         .with_protocol_versions(&[&TLS13])

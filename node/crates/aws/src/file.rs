@@ -3,6 +3,7 @@
 use std::{path::Path, sync::Arc};
 
 use configparser::ini::Ini;
+use exequatur_core::user_text;
 use exequatur_platform::private_file;
 use object_store::aws::AwsCredential;
 
@@ -16,7 +17,7 @@ const FILE_BYTES_MAX: usize = 256 << 10;
 pub(crate) fn read(path: &Path, profile: &str) -> Result<AwsCredential, CredentialsError> {
     let file = private_file::read(path, 1, FILE_BYTES_MAX)
         .map_err(|error| CredentialsError::Unread(Arc::new(error)))?;
-    let found = str::from_utf8(&file).ok().and_then(|text| parse(text, profile));
+    let found = user_text::value(&file).ok().and_then(|text| parse(&text, profile));
     found.ok_or_else(|| CredentialsError::Malformed {
         path: path.to_owned(),
         profile: profile.to_owned(),
@@ -77,5 +78,13 @@ mod tests {
         for text in [":", ":secret", "id:", "id:\n"] {
             assert_eq!(parts(text, "default"), None, "{text}");
         }
+    }
+
+    #[test]
+    fn a_file_from_windows_is_read() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("secret");
+        private_file::write_new(&path, "\u{feff}id:secret\r\n".as_bytes()).unwrap();
+        assert_eq!(read(&path, "default").unwrap().key_id, "id");
     }
 }

@@ -1,12 +1,13 @@
 //! Makes the library's provider for an endpoint, and carries its requests.
 
-use std::{fmt, fs, io, time::Duration};
+use std::{fmt, io, path::Path, time::Duration};
 
 use async_trait::async_trait;
-use exequatur_core::remote_text::sanitise;
+use exequatur_core::{remote_text::sanitise, user_text};
 use exequatur_platform::{
     error_chain::{causes, with_causes},
     net::roots::TrustRoots,
+    user_file,
 };
 use futures_util::TryStreamExt as _;
 use object_store::{
@@ -25,6 +26,8 @@ use crate::{
 
 /// The maximum size of a response. Credentials have a few KiB.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
+/// The maximum size of a file with a token of the platform.
+const TOKEN_FILE_BYTES_MAX: usize = 64 << 10;
 /// The time within which a request that has failed is sent again. The library's default is 3 minutes.
 const RETRY_WITHIN: Duration = Duration::from_secs(2);
 
@@ -80,14 +83,14 @@ impl Transport {
             return self.endpoint.refused(status.as_u16(), request.body().and_then(error_code));
         }
         if let Some(path) = self.endpoint.token_file()
-            && let Err(unread) = fs::read_to_string(path)
+            && let Err(unread) = read_token(path)
         {
             return CredentialsError::TokenFile { path: path.into(), kind: unread.kind() };
         }
         // The innermost cause of a failed request is one of the network or of TLS. Any other error is
         // a parser's, which may quote the response.
         let reason = match request.and_then(|request| causes(request).last()) {
-            Some(cause) => sanitise(&cause.to_string()),
+            Some(cause) => sanitise(&with_causes(cause)),
             None => "its response has another form than credentials have".to_owned(),
         };
         self.endpoint.unavailable(reason)
@@ -105,7 +108,7 @@ impl Transport {
             }
             Protocol::Container(Some(token)) => {
                 let token = match token {
-                    ContainerToken::File(path) => fs::read_to_string(path)?,
+                    ContainerToken::File(path) => read_token(path)?,
                     ContainerToken::Value(value) => value.clone(),
                 };
                 let mut value = HeaderValue::from_str(token.trim())
@@ -119,6 +122,11 @@ impl Transport {
         *request.uri_mut() = self.endpoint.url.as_str().parse().map_err(io::Error::other)?;
         Ok(())
     }
+}
+
+fn read_token(path: impl AsRef<Path>) -> io::Result<String> {
+    let bytes = user_file::read(path.as_ref(), TOKEN_FILE_BYTES_MAX)?;
+    user_text::decode(&bytes).map_err(|cause| io::Error::new(io::ErrorKind::InvalidData, cause))
 }
 
 /// Returns a client that uses no proxy, which would answer with the credentials of its own machine, or

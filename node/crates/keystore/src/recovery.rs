@@ -4,7 +4,7 @@
 //! The shared key is random, and is not stored anywhere. It is the exclusive or of two shares, and one share
 //! alone reveals nothing about it.
 
-use exequatur_core::region::RegionId;
+use exequatur_core::{region::RegionId, user_text};
 use exequatur_platform::entropy::{Entropy, EntropyError, draw};
 use exequatur_verify::jose::base64url;
 use serde::{Deserialize, Serialize};
@@ -101,9 +101,11 @@ impl SharedKey {
     /// # Errors
     /// A share is damaged, or they are not the two of one key.
     pub fn combine([first, second]: [&[u8]; 2]) -> Result<Self, RecoveryError> {
-        let (first, one) = read_share(first).ok_or(RecoveryError::Malformed("the first share"))?;
+        let [first, second] =
+            [first, second].map(|file| user_text::value(file).unwrap_or_default());
+        let (first, one) = read_share(&first).ok_or(RecoveryError::Malformed("the first share"))?;
         let (second, other) =
-            read_share(second).ok_or(RecoveryError::Malformed("the second share"))?;
+            read_share(&second).ok_or(RecoveryError::Malformed("the second share"))?;
         if first.copy != second.copy || first.region != second.region {
             return Err(RecoveryError::UnrelatedShares { first: first.copy, second: second.copy });
         }
@@ -147,8 +149,8 @@ pub fn restore(secrets: &mut Secrets, copy: &Secrets) -> Result<RestoredSecrets,
     Ok(outcome)
 }
 
-fn read_share(file: &[u8]) -> Option<(Share<'_>, Secret32)> {
-    let share: Share<'_> = serde_json::from_slice(file).ok()?;
+fn read_share(file: &str) -> Option<(Share<'_>, Secret32)> {
+    let share: Share<'_> = serde_json::from_str(file).ok()?;
     let half = Secret32::from_base64url(share.share)?;
     (share.version == VERSION).then_some((share, half))
 }

@@ -21,3 +21,4 @@ pub mod telemetry;
 #[cfg(any(test, feature = "testing"))]
 pub mod test_certificates;
 pub mod text;
+pub mod user_file;

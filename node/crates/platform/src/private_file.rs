@@ -10,7 +10,7 @@ mod ownership;
 
 use std::{
     fs::{self, File, OpenOptions, TryLockError},
-    io::{self, Read as _, Write as _},
+    io::{self, Write as _},
     os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
 };
@@ -19,6 +19,7 @@ use rustix::fs::{CWD, Mode, OFlags, RenameFlags, renameat_with};
 use zeroize::Zeroizing;
 
 use self::ownership::User;
+use crate::user_file::UserFile;
 
 pub use self::{
     folder::FolderError,
@@ -76,7 +77,7 @@ pub enum PrivateFileError {
     #[error("`{}` is {got} bytes long, expected {min} to {max} bytes", path.display())]
     WrongLength {
         path: PathBuf,
-        /// The length of the file, or one more than the maximum.
+        /// The length of the file. For a pipe that is too long, one more than the maximum.
         got: usize,
         min: usize,
         max: usize,
@@ -112,20 +113,17 @@ fn state_directory(path: &Path) -> String {
 
 /// Reads a file of `min` to `max` bytes that other users cannot read.
 pub fn read(path: &Path, min: usize, max: usize) -> Result<Zeroizing<Vec<u8>>, PrivateFileError> {
-    let failed = |source| PrivateFileError::from_io(path, "read", source);
+    let wrong = |got| PrivateFileError::WrongLength { path: path.to_owned(), got, min, max };
     let file = open(path)?;
-    // The buffer has its final size from the start, because a growing buffer would leave copies in
-    // memory. It is no larger than the file, because all of it is wiped. A pipe has no length.
-    let length = usize::try_from(file.metadata().map_err(failed)?.len()).unwrap_or(max);
-    let expected = if length == 0 { max } else { length.min(max) };
-    let mut bytes = Zeroizing::new(Vec::with_capacity(expected.saturating_add(1)));
-    let limit = u64::try_from(max).unwrap_or(u64::MAX).saturating_add(1);
-    file.take(limit).read_to_end(&mut bytes).map_err(failed)?;
-    let got = bytes.len();
-    if !(min..=max).contains(&got) {
-        return Err(PrivateFileError::WrongLength { path: path.to_owned(), got, min, max });
+    let length = file.length().and_then(|length| usize::try_from(length).ok());
+    match file.bytes(max) {
+        Ok(bytes) if bytes.len() < min => Err(wrong(bytes.len())),
+        Ok(bytes) => Ok(bytes),
+        Err(error) if error.kind() == io::ErrorKind::FileTooLarge => {
+            Err(wrong(length.unwrap_or_default().max(max.saturating_add(1))))
+        }
+        Err(error) => Err(PrivateFileError::from_io(path, "read", error)),
     }
-    Ok(bytes)
 }
 
 /// Checks that a file exists, that this process can read it, and that other users cannot.
@@ -133,9 +131,9 @@ pub fn check(path: &Path) -> Result<(), PrivateFileError> {
     open(path).map(drop)
 }
 
-fn open(path: &Path) -> Result<File, PrivateFileError> {
+fn open(path: &Path) -> Result<UserFile, PrivateFileError> {
     let failed = |source| PrivateFileError::from_io(path, "read", source);
-    let file = match File::open(path) {
+    let file = match UserFile::open(path) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return Err(PrivateFileError::Missing { path: path.to_owned() });
@@ -143,11 +141,11 @@ fn open(path: &Path) -> Result<File, PrivateFileError> {
         Err(error) => return Err(failed(error)),
     };
     // Docker creates a directory in place of a missing file that it mounts.
-    if file.metadata().is_ok_and(|found| found.is_dir()) {
+    if file.as_file().metadata().is_ok_and(|found| found.is_dir()) {
         return Err(failed(io::ErrorKind::IsADirectory.into()));
     }
     // The owner is read from the open file, so that the checked file is the one that is read.
-    let found = Ownership::from_file(&file).map_err(failed)?;
+    let found = Ownership::from_file(file.as_file()).map_err(failed)?;
     if found.is_private() {
         Ok(file)
     } else {
@@ -387,7 +385,7 @@ mod tests {
             Ok(_) | Err(_) => None,
         };
         assert_eq!(length(101, 200), Some(100));
-        assert_eq!(length(1, 50), Some(51));
+        assert_eq!(length(1, 50), Some(100));
         assert_eq!(length(100, 100), None);
     }
 

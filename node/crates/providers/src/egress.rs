@@ -3,10 +3,10 @@
 
 use std::path::{Path, PathBuf};
 
-use exequatur_platform::{error_chain::with_causes, private_file};
+use exequatur_core::user_text;
+use exequatur_platform::{error_chain::with_causes, private_file, user_file};
 use exequatur_policy::config::{ProviderFetch, ProxySettings};
 use http::HeaderValue;
-use tokio::io::AsyncReadExt as _;
 use zeroize::Zeroizing;
 
 use super::{
@@ -107,8 +107,9 @@ impl<'a> Egress<'a> {
 /// # Errors
 /// The file cannot be read, or does not contain one token.
 pub async fn read_bearer_token(file: &Path) -> Result<HeaderValue, FetchError> {
-    let bytes = Zeroizing::new(read_file(file, TOKEN_BYTES_MAX).await?);
-    let token = bytes.trim_ascii();
+    let bytes = read_file(file, TOKEN_BYTES_MAX).await?;
+    let token = user_text::token(&bytes).map_err(|error| file_error(file, error.to_string()))?;
+    let token = token.as_bytes();
     if token.is_empty() {
         return Err(file_error(file, "it is empty, but must contain a bearer token"));
     }
@@ -126,29 +127,17 @@ pub async fn read_bearer_token(file: &Path) -> Result<HeaderValue, FetchError> {
 /// Reads a private file with one line of text. The error names the file, and has nothing of its content.
 pub(super) async fn read_secret(file: &Path) -> Result<Zeroizing<String>, String> {
     let bytes = read_file(file, TOKEN_BYTES_MAX).await.map_err(|error| error.to_string())?;
-    let bytes = Zeroizing::new(bytes);
     private_file::check(file).map_err(|error| with_causes(&error))?;
-    let text = str::from_utf8(bytes.trim_ascii()).ok();
+    let text = user_text::value(&bytes).ok();
     let text = text.filter(|text| !text.is_empty() && !text.contains('\n'));
-    let text = text.ok_or_else(|| format!("`{}` must contain one line of text", file.display()))?;
-    Ok(Zeroizing::new(text.to_owned()))
+    text.ok_or_else(|| format!("`{}` must contain one line of text", file.display()))
 }
 
 /// Reads a regular file of at most `limit` bytes, within the time of a fetch.
-pub(super) async fn read_file(file: &Path, limit: usize) -> Result<Vec<u8>, FetchError> {
-    let read = async {
-        // Opening a pipe would wait for its writer.
-        if !tokio::fs::metadata(file).await?.is_file() {
-            return Err(std::io::Error::other("it is not a regular file"));
-        }
-        let mut bytes = Vec::new();
-        // One byte beyond the limit tells a file that is too long from one that just fits.
-        tokio::fs::File::open(file).await?.take(limit as u64 + 1).read_to_end(&mut bytes).await?;
-        Ok(bytes)
-    };
+pub(super) async fn read_file(file: &Path, limit: usize) -> Result<Zeroizing<Vec<u8>>, FetchError> {
+    let read = user_file::read_regular_async(file, limit);
     match tokio::time::timeout(FetchLimits::STANDARD.deadline, read).await {
-        Ok(Ok(bytes)) if bytes.len() <= limit => Ok(bytes),
-        Ok(Ok(_)) => Err(file_error(file, format!("it has more than {limit} bytes"))),
+        Ok(Ok(bytes)) => Ok(bytes),
         Ok(Err(error)) => Err(file_error(file, error.to_string())),
         Err(_) => Err(file_error(file, "its file system does not answer")),
     }
@@ -156,4 +145,19 @@ pub(super) async fn read_file(file: &Path, limit: usize) -> Result<Vec<u8>, Fetc
 
 fn file_error(file: &Path, reason: impl Into<String>) -> FetchError {
     FetchError::File { path: file.to_owned(), reason: reason.into() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_secret_and_a_token_from_windows_are_read() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("secret");
+        private_file::write_new(&path, "\u{feff}secret\r\n".as_bytes()).unwrap();
+        assert_eq!(read_secret(&path).await.unwrap().as_str(), "secret");
+        std::fs::write(&path, "\u{feff}\"Bearer a.b.c\"\r\n").unwrap();
+        assert_eq!(read_bearer_token(&path).await.unwrap(), "Bearer a.b.c");
+    }
 }

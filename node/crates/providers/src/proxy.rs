@@ -3,6 +3,7 @@
 
 use std::{path::Path, sync::Arc};
 
+use exequatur_core::user_text;
 use exequatur_platform::{
     private_file::{self, PrivateFileError},
     renewed_file::RenewedFile,
@@ -135,7 +136,9 @@ fn is_http(address: &Uri) -> bool {
 /// Reads `USER:PASSWORD`, and returns it percent-encoded (RFC 3986 section 3.2.1).
 fn read_userinfo(file: &Path) -> Result<Zeroizing<String>, ProxyError> {
     let bytes = private_file::read(file, 0, CREDENTIALS_BYTES_MAX)?;
-    let line = bytes.trim_ascii_end();
+    // A password need not be text.
+    let text = user_text::value(&bytes);
+    let line = text.as_ref().map_or_else(|_| bytes.trim_ascii_end(), |text| text.as_bytes());
     if !line.contains(&b':') || line.iter().any(u8::is_ascii_control) {
         return Err(ProxyError::NoCredentials);
     }
@@ -236,5 +239,13 @@ mod tests {
             assert_eq!(sent, credentials.as_bytes());
             assert!(!format!("{} {fetcher:?}", fetched.unwrap_err()).contains("first"));
         }
+    }
+
+    #[test]
+    fn credentials_from_windows_are_read() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("secret");
+        private_file::write_new(&path, "\u{feff}user:secret\r\n".as_bytes()).unwrap();
+        assert_eq!(read_userinfo(&path).unwrap().as_str(), "user:secret");
     }
 }

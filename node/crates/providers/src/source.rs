@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use exequatur_core::user_text;
 use exequatur_policy::config::KeyLocation;
 use exequatur_verify::jose::{JwkSet, JwkSetError, sha256};
 use futures_util::future::BoxFuture;
@@ -152,7 +153,12 @@ pub async fn read_key_file(path: &Path) -> Result<JwkSet, RefreshError> {
 
 async fn load_file(path: &Path) -> Result<FetchedKeys, RefreshError> {
     let body = read_file(path, FetchLimits::STANDARD.body_bytes_max).await;
-    parse(&body.map_err(RefreshError::File)?, path.display().to_string())
+    let body = body.map_err(RefreshError::File)?;
+    let text = user_text::decode(&body).map_err(|error| {
+        RefreshError::File(FetchError::File { path: path.to_owned(), reason: error.to_string() })
+    })?;
+    // An auditor compares the recorded digest with that of the file.
+    Ok(FetchedKeys { digest: sha256(&body), ..parse(text.as_bytes(), path.display().to_string())? })
 }
 
 fn parse(body: &[u8], url: String) -> Result<FetchedKeys, RefreshError> {

@@ -127,7 +127,7 @@ async fn the_client_names_an_expired_certificate_and_the_node_refuses_it() {
     let pair = lab.authority.sign_after(OPERATOR, expired);
     let said = lab.with(&pair).await.unwrap_err().to_string();
     assert!(
-        said.contains("nothing was sent") && said.contains("client.pem` is valid from"),
+        said.contains("nothing was sent") && said.contains("client.pem` is valid from 2020-01-01T"),
         "{said}"
     );
     let stream = TcpStream::connect(lab.address()).await.unwrap();

@@ -9,11 +9,11 @@ use exequatur_ledger::{
     membership::{Build, Invitation, Invite, LEVELS, LevelRange, NodeDescription, NodeTicket},
     with_low_s,
 };
-use exequatur_platform::failpoint;
+use exequatur_platform::{failpoint, user_file};
 use exequatur_verify::jose::sha256;
 
 /// The maximum size of a document. The largest one is a region's invite, with the federation document.
-const DOCUMENT_BYTES_MAX: u64 = 128 * 1024;
+const DOCUMENT_BYTES_MAX: usize = 128 * 1024;
 
 /// The reasons why a key of the region cannot sign for the ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -54,12 +54,9 @@ pub struct ReadError {
 /// # Errors
 /// The file cannot be read, or is too large for such a document.
 pub fn read_document(path: &Path) -> Result<Vec<u8>, ReadError> {
-    let failed = |reason: String| ReadError { path: path.to_owned(), reason };
-    let size = std::fs::metadata(path).map_err(|e| failed(e.to_string()))?.len();
-    if size > DOCUMENT_BYTES_MAX {
-        return Err(failed(format!("it is larger than {DOCUMENT_BYTES_MAX} bytes")));
-    }
-    std::fs::read(path).map_err(|e| failed(e.to_string()))
+    user_file::read(path, DOCUMENT_BYTES_MAX)
+        .map(|bytes| bytes.to_vec())
+        .map_err(|error| ReadError { path: path.to_owned(), reason: error.to_string() })
 }
 
 /// Returns the federation's id in tickets: the SHA-256 digest of its name.

@@ -2,12 +2,12 @@
 
 use std::{
     collections::BTreeSet,
-    fs,
     path::{Path, PathBuf},
     time::Duration,
 };
 
 use exequatur_ledger::read_checkpoint;
+use exequatur_platform::user_file;
 use exequatur_store::{
     Anchors, CheckpointKeys, FoundLog, Head, LogId, LogReader, LogReport, LossRecord,
     SPAN_TILES_MAX, Step, Survey, Verdict,
@@ -24,6 +24,9 @@ use super::{
 /// time. A node anchors its log every two seconds.
 const FIRST_ANCHOR_LOOKS: u32 = 20;
 const FIRST_ANCHOR_PAUSE: Duration = Duration::from_millis(250);
+
+/// The maximum size of a checkpoint's file in bytes. Each signature has about 200.
+const NOTE_BYTES_MAX: usize = 1 << 20;
 
 /// The reason of [`Verdict::Unlisted`].
 pub const UNLISTED: &str = "it has records but no anchor, and no heartbeat of the region names it. Unless \
@@ -252,7 +255,13 @@ pub fn read_checkpoints(paths: &[PathBuf], only: Option<LogId>) -> Result<Anchor
 
 /// Reads a checkpoint from a file.
 pub(crate) fn read_note(path: &Path) -> Result<String, AuditError> {
-    let note = fs::read_to_string(path).map_err(|error| AuditError::unread(path, error))?;
+    let text = user_file::read_text(path, NOTE_BYTES_MAX);
+    let text = text.map_err(|error| AuditError::unread(path, error))?;
+    // Signatures cover the lines, each of which ends with a line feed alone (C2SP signed-note).
+    let mut note: String = text.trim().lines().flat_map(|line| [line.trim_end(), "\n"]).collect();
+    if !note.contains("\n\n") {
+        note.push('\n');
+    }
     match read_checkpoint(&note) {
         Some(_) => Ok(note),
         None => Err(AuditError::unread(path, "it is not a checkpoint of an audit log")),

@@ -1,18 +1,25 @@
 //! Reads the files of a bundle from a tar file, a folder or a bucket. Nothing is unpacked.
 
 use std::{
+    cell::Cell,
     collections::{BTreeMap, BTreeSet},
     fs::{self, File},
-    io::{self, BufReader, Read as _, Seek as _, SeekFrom},
+    io::{self, Read, Seek, SeekFrom},
     ops::Range,
     path::{Component, Path, PathBuf},
 };
 
 use exequatur_archive::{LogPath, Repository, region_of, stored_regions};
+use exequatur_platform::user_file::{UserFile, read_stream};
 use indicatif::ProgressBar;
 
 use super::bucket::{BucketFiles, BucketPlace};
 use crate::auditing::{AuditError, Failure, Progress};
+
+/// The maximum size in bytes of the headers of one file in a tar file, which the library holds in memory.
+const HEADERS_BYTES_MAX: u64 = 1 << 20;
+/// The maximum number of zeros after the last file. Programs fill up a block, which has 10 KiB by default.
+const PADDING_BYTES_MAX: usize = 16 << 20;
 
 /// A tar file, a folder or a bucket.
 pub(super) struct BundleFiles {
@@ -25,6 +32,26 @@ pub(super) struct BundleFiles {
     links: BTreeSet<String>,
     /// Counts the files that were read, and disappears when it is dropped.
     progress: ProgressBar,
+}
+
+/// A tar file that seems to end when `left` bytes have been read. Seeking costs nothing.
+struct Rationed<'a> {
+    file: &'a File,
+    left: &'a Cell<u64>,
+}
+
+impl Read for Rationed<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = self.file.take(self.left.get()).read(buffer)?;
+        self.left.update(|left| left.saturating_sub(length as u64));
+        Ok(length)
+    }
+}
+
+impl Seek for Rationed<'_> {
+    fn seek(&mut self, place: SeekFrom) -> io::Result<u64> {
+        self.file.seek(place)
+    }
 }
 
 /// The reason why the files cannot be listed.
@@ -183,10 +210,15 @@ impl BundleFiles {
     fn list_tar(&mut self) -> Result<(), ListError> {
         // The errors of the library quote bytes of the file.
         let malformed = || io::Error::other("it is no uncompressed tar file, or is cut short");
-        let file = File::open(&self.root)?;
+        let file = UserFile::open_regular(&self.root)?.into_file();
         let length = file.metadata()?.len();
-        let mut archive = tar::Archive::new(file);
+        let left = Cell::new(HEADERS_BYTES_MAX);
+        let mut archive = tar::Archive::new(Rationed { file: &file, left: &left });
         for entry in archive.entries_with_seek()? {
+            if left.replace(HEADERS_BYTES_MAX) == 0 {
+                let why = format!("the header of a file is longer than {HEADERS_BYTES_MAX} bytes");
+                return Err(ListError::Malformed(why));
+            }
             let entry = entry.map_err(|_| malformed())?;
             let kind = entry.header().entry_type();
             let start = entry.raw_file_position();
@@ -197,12 +229,14 @@ impl BundleFiles {
             }
         }
         // Some programs continue behind the end, and would unpack files that were not verified.
-        for byte in BufReader::new(archive.into_inner()).bytes() {
-            if byte? != 0 {
-                return Err(ListError::Malformed("it has data after its last file".to_owned()));
-            }
+        match read_stream(&file, PADDING_BYTES_MAX) {
+            Ok(rest) if rest.iter().all(|byte| *byte == 0) => Ok(()),
+            Ok(_) => Err(ListError::Malformed("it has data after its last file".to_owned())),
+            Err(error) if error.kind() == io::ErrorKind::FileTooLarge => Err(ListError::Malformed(
+                format!("it has more than {PADDING_BYTES_MAX} bytes of data after its last file"),
+            )),
+            Err(error) => Err(error.into()),
         }
-        Ok(())
     }
 
     /// Adds a file. Only a regular one has a place.

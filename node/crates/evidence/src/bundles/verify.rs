@@ -1,13 +1,13 @@
 //! Verifies a bundle or an archive with public keys alone, and judges its period.
 
-use std::{collections::BTreeSet, fs, path::PathBuf};
+use std::{collections::BTreeSet, path::PathBuf};
 
 use exequatur_archive::{
     CarriedKeys, ClaimedPeriod, Fault, GuaranteeCheck, KeyList, Keys, PeriodCheck, PeriodFileError,
     ProvenRecord, Repository, Scope, Verifier, VerifyError, WindowRow, archive_regions,
     claimed_period,
 };
-use exequatur_platform::error_chain::with_causes;
+use exequatur_platform::{error_chain::with_causes, user_file};
 use exequatur_store::LogId;
 use exequatur_verify::jose::{base64url, sha256};
 
@@ -20,6 +20,9 @@ use super::{
     wording::{COMMAND, name_logs},
 };
 use crate::auditing::{AuditError, Failure, Moment, Progress, period_within, read_note};
+
+/// The maximum size of a file of keys in bytes. Each key has about 300.
+const KEYS_BYTES_MAX: usize = 32 << 20;
 
 /// A bundle or an archive, with what an auditor trusts and demands.
 pub struct BundleCheck {
@@ -219,9 +222,10 @@ impl BundleCheck {
 pub fn read_keys(paths: &[PathBuf]) -> Result<Vec<KeyList>, AuditError> {
     let mut lists = Vec::new();
     for path in paths {
-        let file = fs::read(path).map_err(|error| AuditError::unread(path, error))?;
+        let file = user_file::read_text(path, KEYS_BYTES_MAX)
+            .map_err(|error| AuditError::unread(path, error))?;
         let other = |_| AuditError::unread(path, format_args!("it is not the output of {COMMAND}"));
-        lists.push(serde_json::from_slice::<KeyList>(&file).map_err(other)?);
+        lists.push(serde_json::from_str::<KeyList>(&file).map_err(other)?);
     }
     Ok(lists)
 }

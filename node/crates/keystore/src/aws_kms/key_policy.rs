@@ -1,26 +1,30 @@
 //! The key policy that an operator has written for new keys.
 
-use std::{fs, path::Path, slice};
+use std::{path::Path, slice};
 
+use exequatur_platform::user_file;
 use serde_json::Value;
 
 use super::KmsError;
 
 /// The maximum size of a key policy in KMS, in bytes.
 const POLICY_BYTES_MAX: usize = 32_768;
+/// The maximum size of its file, in bytes, which may be indented.
+const FILE_BYTES_MAX: usize = 1 << 20;
 /// The action without which a policy can never be corrected, in lower case: IAM ignores the case.
 const CHANGE_POLICY: &str = "kms:putkeypolicy";
 
 /// Returns the policy in a file. KMS checks its grammar and its principals.
 pub(super) fn read(path: &Path) -> Result<String, KmsError> {
-    let text = fs::read_to_string(path).map_err(|error| format!("it cannot be read ({error})"));
+    let text = user_file::read_text(path, FILE_BYTES_MAX)
+        .map_err(|error| format!("it cannot be read ({error})"));
     text.and_then(|text| check(&text))
         .map_err(|reason| KmsError::KeyPolicy { path: path.to_owned(), reason })
 }
 
 fn check(text: &str) -> Result<String, String> {
-    let policy: Value = serde_json::from_str(text.trim_start_matches('\u{feff}'))
-        .map_err(|error| format!("it is not JSON ({error})"))?;
+    let policy: Value =
+        serde_json::from_str(text).map_err(|error| format!("it is not JSON ({error})"))?;
     let allows_change = |statement: &Value| {
         statement.get("Effect").is_some_and(|effect| effect == "Allow")
             && values(statement, "Action").iter().filter_map(Value::as_str).any(covers_change)

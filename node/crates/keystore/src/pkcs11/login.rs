@@ -12,15 +12,18 @@ use cryptoki::{
     session::{Session, SessionState, UserType},
     types::AuthPin,
 };
+use exequatur_core::user_text;
 use exequatur_pkcs11_calls::Token;
 use exequatur_platform::private_file::{self, PrivateFileError};
 use exequatur_verify::jose::sha256;
+use zeroize::Zeroizing;
 
 use super::{PinRefusal, Pkcs11OpenError, context::LiveSession, device::DeviceError};
 
-/// The minimum and maximum length of a PIN in bytes. Devices accept PINs of 4 to about 255 bytes.
+/// The minimum and maximum length of a PIN's file in bytes. Devices accept PINs of 4 to about 255 bytes,
+/// and UTF-16 doubles that.
 const PIN_BYTES_MIN: usize = 4;
-const PIN_BYTES_MAX: usize = 256;
+const PIN_BYTES_MAX: usize = 1_024;
 /// The time after which a PIN is tried again that the slot has refused without calling it wrong. A
 /// TPM unlocks by itself, usually within half an hour, and does not count attempts before that.
 const REFUSED_PAUSE: Duration = Duration::from_secs(300);
@@ -155,9 +158,10 @@ impl PinFile {
         if let Err(PrivateFileError::Missing { path }) = bytes {
             return Err(Pkcs11OpenError::PinMissing { path });
         }
-        let bytes = bytes?;
-        let text = std::str::from_utf8(bytes.trim_ascii_end()).ok();
-        let text = text.filter(|text| !text.contains(['\r', '\n']));
+        let decoded = user_text::decode(&bytes?).map(Zeroizing::new).ok();
+        // A slot may have a PIN that begins with a space, and a wrong guess would use an attempt.
+        let text = decoded.as_ref().map(|text| text.trim_ascii_end());
+        let text = text.filter(|text| !text.is_empty() && !text.contains(['\r', '\n']));
         let text = text.ok_or_else(|| Pkcs11OpenError::PinMalformed { path: path.to_owned() })?;
         Ok(Self {
             path: path.to_owned(),
@@ -175,6 +179,25 @@ impl PinFile {
         match Self::read(&self.path) {
             Ok(file) => *self = file,
             Err(error) => tracing::debug!(%error, "the PIN that was read before stays in use"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pin_from_windows_is_read_without_its_mark() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("secret");
+        private_file::write_new(&path, b"\xff\xfe1\x002\x003\x004\x00\r\x00\n\x00").unwrap();
+        assert_eq!(PinFile::read(&path).unwrap().digest, sha256(b"1234"));
+        std::fs::write(&path, "\u{feff}1234 \r\n").unwrap();
+        assert_eq!(PinFile::read(&path).unwrap().digest, sha256(b"1234"));
+        for no_pin in ["\u{feff}\r\n", "1234\n5678"] {
+            std::fs::write(&path, no_pin).unwrap();
+            assert!(matches!(PinFile::read(&path), Err(Pkcs11OpenError::PinMalformed { .. })));
         }
     }
 }

@@ -15,7 +15,7 @@ use aws_lc_rs::{
     aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey},
     hkdf::{HKDF_SHA256, Salt},
 };
-use exequatur_core::{region::RegionId, time::UnixTime};
+use exequatur_core::{region::RegionId, time::UnixTime, user_text};
 use exequatur_platform::{
     entropy::{Entropy, draw},
     private_file::{self, PrivateFileError, Replacement},
@@ -39,6 +39,8 @@ const VERSION: u8 = 1;
 const SALT_BYTES: usize = 32;
 const HEADER_BYTES: usize = MAGIC.len() + 1 + SALT_BYTES;
 const KEY_INFO: &[u8] = b"exequatur software key store";
+
+type Passphrase = Zeroizing<Vec<u8>>;
 
 /// The paths of the key file and its passphrase file, and the region that owns them.
 #[derive(Clone, Debug)]
@@ -83,10 +85,13 @@ impl SealedFile {
             let text = Zeroizing::new(base64url(&*bits) + "\n");
             Replacement::begin(&self.passphrase_path)?.commit(text.as_bytes())?;
         }
+        let [passphrase, _] = self.passphrases()?;
+        self.check_length(&passphrase)?;
         let wrapping_key = base64url(Secret32::generate(entropy)?.expose());
         self.save(
             Replacement::begin(&self.path)?,
             &Content { keys: Vec::new(), wrapping_key },
+            &passphrase,
             entropy,
         )
     }
@@ -98,17 +103,28 @@ impl SealedFile {
 
     /// Returns the content with the salt of the file, which is new after each change.
     pub(super) fn load_salted(&self) -> Result<(Content, Vec<u8>), KeyStoreError> {
-        let passphrase = self.passphrase()?;
-        let sealed = private_file::read(&self.path, HEADER_BYTES, FILE_BYTES_MAX);
-        let mut sealed = sealed.map_err(unread)?;
+        self.open().map(|(content, salt, _)| (content, salt))
+    }
+
+    /// Returns the content, the salt, and the reading of the passphrase that has opened the file.
+    fn open(&self) -> Result<(Content, Vec<u8>, Passphrase), KeyStoreError> {
+        let passphrases = self.passphrases()?;
+        let sealed =
+            private_file::read(&self.path, HEADER_BYTES, FILE_BYTES_MAX).map_err(unread)?;
         let malformed = || KeyStoreError::Sealed { path: self.path.clone() };
-        let (header, body) = sealed.split_at_mut_checked(HEADER_BYTES).ok_or_else(malformed)?;
+        let (header, body) = sealed.split_at_checked(HEADER_BYTES).ok_or_else(malformed)?;
         let salt = header_salt(header).ok_or_else(malformed)?;
-        let key = key(&passphrase, salt).ok_or_else(malformed)?;
-        let json = key
-            .open_in_place(nonce(), Aad::from(self.authenticated(header)), body)
-            .map_err(|_| malformed())?;
-        Ok((serde_json::from_slice(json).map_err(|_| malformed())?, salt.to_vec()))
+        for passphrase in passphrases {
+            let key = key(&passphrase, salt).ok_or_else(malformed)?;
+            // A failed attempt overwrites its input.
+            let mut body = Zeroizing::new(body.to_vec());
+            let header = Aad::from(self.authenticated(header));
+            if let Ok(json) = key.open_in_place(nonce(), header, &mut body) {
+                let content = serde_json::from_slice(json).map_err(|_| malformed())?;
+                return Ok((content, salt.to_vec(), passphrase));
+            }
+        }
+        Err(malformed())
     }
 
     /// Reads the file, changes its content with `change`, and replaces it atomically.
@@ -119,9 +135,9 @@ impl SealedFile {
     ) -> Result<T, KeyStoreError> {
         // The replacement begins before the read, so that a concurrent change is not overwritten.
         let replacement = Replacement::begin(&self.path)?;
-        let mut content = self.load()?;
+        let (mut content, _, passphrase) = self.open()?;
         let result = change(&mut content)?;
-        self.save(replacement, &content, entropy)?;
+        self.save(replacement, &content, &passphrase, entropy)?;
         Ok(result)
     }
 
@@ -129,12 +145,13 @@ impl SealedFile {
         &self,
         replacement: Replacement,
         content: &Content,
+        passphrase: &[u8],
         entropy: &dyn Entropy,
     ) -> Result<(), KeyStoreError> {
         let unsealable = || KeyStoreError::Sealed { path: self.path.clone() };
         let salt = draw::<SALT_BYTES>(entropy)?;
         let header = [MAGIC.as_slice(), &[VERSION], &salt].concat();
-        let key = key(&self.passphrase()?, &salt).ok_or_else(unsealable)?;
+        let key = key(passphrase, &salt).ok_or_else(unsealable)?;
         // The buffer has its final size from the start, because a growing buffer would leave copies
         // in memory.
         let mut body = Zeroizing::new(Vec::with_capacity(FILE_BYTES_MAX));
@@ -154,7 +171,9 @@ impl SealedFile {
         Ok(replacement.commit(&bytes)?)
     }
 
-    fn passphrase(&self) -> Result<Zeroizing<Vec<u8>>, KeyStoreError> {
+    /// Returns the two readings of the passphrase's file: its text, and its bytes. The bytes open a file of
+    /// 0.4.0 whose passphrase has a byte order mark. A passphrase that is no text has only them.
+    fn passphrases(&self) -> Result<[Passphrase; 2], KeyStoreError> {
         let path: &Path = &self.passphrase_path;
         let read = private_file::read(path, PASSPHRASE_BYTES_MIN, PASSPHRASE_BYTES_MAX);
         if let Err(PrivateFileError::Missing { .. }) = read
@@ -165,19 +184,24 @@ impl SealedFile {
                 sealed: self.path.clone(),
             });
         }
-        let mut text = read.map_err(unread)?;
+        let file = read.map_err(unread)?;
         // Editors and `echo` end a file with a newline that does not belong to the passphrase.
-        let length = text.trim_ascii_end().len();
-        text.truncate(length);
-        if length < PASSPHRASE_BYTES_MIN {
-            return Err(KeyStoreError::File(PrivateFileError::WrongLength {
-                path: path.to_owned(),
-                got: length,
-                min: PASSPHRASE_BYTES_MIN,
-                max: PASSPHRASE_BYTES_MAX,
-            }));
+        let bytes = Zeroizing::new(file.trim_ascii_end().to_vec());
+        self.check_length(&bytes)?;
+        let text = user_text::value(&file).map(|text| Zeroizing::new(text.as_bytes().to_vec()));
+        Ok([text.unwrap_or_else(|_| bytes.clone()), bytes])
+    }
+
+    fn check_length(&self, passphrase: &[u8]) -> Result<(), PrivateFileError> {
+        if passphrase.len() >= PASSPHRASE_BYTES_MIN {
+            return Ok(());
         }
-        Ok(text)
+        Err(PrivateFileError::WrongLength {
+            path: self.passphrase_path.clone(),
+            got: passphrase.len(),
+            min: PASSPHRASE_BYTES_MIN,
+            max: PASSPHRASE_BYTES_MAX,
+        })
     }
 
     fn authenticated(&self, header: &[u8]) -> Vec<u8> {
@@ -207,4 +231,34 @@ fn key(passphrase: &[u8], salt: &[u8]) -> Option<LessSafeKey> {
 /// Each key encrypts only one content, so all keys can use the same nonce.
 fn nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; NONCE_LEN])
+}
+
+#[cfg(test)]
+mod tests {
+    use exequatur_platform::entropy::SystemEntropy;
+
+    use super::*;
+
+    #[test]
+    fn a_file_that_was_sealed_with_the_bytes_of_a_passphrase_stays_so() {
+        let text = "a".repeat(32);
+        let marked = format!("\u{feff}{text} \r\n");
+        let wide = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in [marked.into_bytes(), wide, format!(" {text}").into_bytes(), vec![0x80; 32]] {
+            let directory = tempfile::tempdir().unwrap();
+            let file = SealedFile {
+                path: directory.path().join("keys"),
+                passphrase_path: directory.path().join("passphrase"),
+                region: RegionId::new("eu").unwrap(),
+            };
+            private_file::write_new(&file.passphrase_path, &bytes).unwrap();
+            let content = Content { keys: Vec::new(), wrapping_key: String::new() };
+            let entropy = SystemEntropy::default();
+            let earlier = bytes.trim_ascii_end();
+            file.save(Replacement::begin(&file.path).unwrap(), &content, earlier, &entropy)
+                .unwrap();
+            file.update(&entropy, |_| Ok(())).unwrap();
+            assert_eq!(file.open().unwrap().2.as_slice(), earlier);
+        }
+    }
 }

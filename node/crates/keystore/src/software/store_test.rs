@@ -136,3 +136,17 @@ fn sampled_verification_catches_corrupt_signatures() {
     let caught = outcomes.iter().filter(|o| **o == Err(SignError::Rejected)).count();
     assert_eq!((caught, rejected.load(Ordering::Relaxed)), (1, 1));
 }
+
+#[test]
+fn a_passphrase_opens_its_file_however_it_is_saved() {
+    let directory = tempfile::tempdir().unwrap();
+    SoftwareKeyStore::initialise(config(&directory), entropy()).unwrap();
+    let path = directory.path().join("passphrase");
+    let marked = format!("\u{feff}{}\r\n", fs::read_to_string(&path).unwrap().trim());
+    let wide = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for content in [marked.into_bytes(), wide] {
+        fs::write(&path, content).unwrap();
+        let store = SoftwareKeyStore::open(config(&directory), entropy()).unwrap();
+        store.create(Purpose::Audit, Algorithm::Es256, UnixTime::default()).unwrap();
+    }
+}

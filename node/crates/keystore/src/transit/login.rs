@@ -14,6 +14,7 @@ use std::{
     time::Duration,
 };
 
+use exequatur_core::user_text;
 use exequatur_platform::{clock::Clock, error_chain::with_causes, private_file, sync::lock};
 use exequatur_verify::jose::sha256;
 use reqwest::{StatusCode, header::HeaderValue};
@@ -30,7 +31,7 @@ use crate::remote::one_line;
 const LOOKUP: &str = "auth/token/lookup-self";
 const RENEW: &str = "auth/token/renew-self";
 /// The maximum size of a file with a credential, in bytes.
-const CREDENTIAL_BYTES_MAX: usize = 16 * 1_024;
+const CREDENTIAL_BYTES_MAX: usize = 64 * 1_024;
 /// The interval at which the token's age is read, and the pause after most refused logins.
 const PAUSE: Duration = Duration::from_secs(1);
 /// The pause after a wrong secret ID, unless its file changes. By default, Vault locks a role for all
@@ -367,11 +368,10 @@ impl Login {
 
 fn read_credential(file: &Path) -> Result<Zeroizing<String>, TransitError> {
     let bytes = private_file::read(file, 0, CREDENTIAL_BYTES_MAX)?;
-    let bytes = bytes.trim_ascii();
-    if bytes.is_empty() || !bytes.iter().all(u8::is_ascii_graphic) {
-        return Err(TransitError::CredentialMalformed(file.to_owned()));
-    }
-    Ok(Zeroizing::new(String::from_utf8_lossy(bytes).into_owned()))
+    user_text::token(&bytes)
+        .ok()
+        .filter(|text| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic()))
+        .ok_or_else(|| TransitError::CredentialMalformed(file.to_owned()))
 }
 
 fn header(token: &str) -> Option<HeaderValue> {
@@ -402,5 +402,13 @@ mod tests {
             assert_eq!(may_lock, expected, "{said}");
             assert_eq!(approle.remedy(may_lock).contains("secret ID"), expected, "{said}");
         }
+    }
+
+    #[test]
+    fn a_credential_from_windows_is_read() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("secret");
+        private_file::write_new(&path, "\u{feff}\"hvs.token\"\r\n".as_bytes()).unwrap();
+        assert_eq!(read_credential(&path).unwrap().as_str(), "hvs.token");
     }
 }

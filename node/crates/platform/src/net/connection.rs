@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
 use tower::{Service, ServiceExt as _};
 
+use crate::error_chain::with_causes;
 use crate::net::activity::{Activity, TimeoutKind, WatchedSocket};
 use crate::net::bodies::Bodies;
 use crate::net::body::RequestBody;
@@ -139,10 +140,10 @@ impl<S> Answers for S where
 fn handshake_failed(
     meters: &ConnectionMeters,
     origin: RemoteOrigin,
-    error: &dyn std::error::Error,
+    error: &(dyn std::error::Error + 'static),
 ) {
     meters.handshake_failures.inc();
-    tracing::debug!(network = %origin, %error, "TLS handshake failed");
+    tracing::debug!(network = %origin, error = %with_causes(error), "TLS handshake failed");
 }
 
 fn serve_http<'a, S: Answers>(

@@ -7,6 +7,7 @@
 use std::{
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
+    time::Duration,
 };
 
 use rustls::{
@@ -22,9 +23,17 @@ use rustls::{
     server::ParsedCertificate,
 };
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject as _};
-use x509_parser::parse_x509_certificate;
 
-use crate::{error_chain::causes, net::tls, renewed_file::RenewedFile, sync::lock};
+use crate::{
+    error_chain::causes,
+    net::{
+        certificate::{pair::validity, pem},
+        tls,
+    },
+    renewed_file::RenewedFile,
+    sync::lock,
+    user_file::UserFile,
+};
 
 /// The time for which the CA certificates of the operating system are kept, in seconds. They are too many
 /// to read for each handshake.
@@ -110,11 +119,26 @@ impl TrustRoots {
         Ok(roots)
     }
 
-    /// Returns these CA certificates and those in `pem`. `path` only names the file in errors.
+    /// Returns these CA certificates and those in `pem`, which a revision carries. `path` only names the
+    /// file in errors.
     pub fn with_ca_pem(&self, path: &Path, pem: &[u8]) -> Result<Self, RootsError> {
+        // A stored revision must load with the blocks that can be read. `check_ca_pem` keeps others out
+        // of a new one.
+        let read = Authorities::parse(path, pem).or_else(|fault| {
+            let readable: Result<_, _> = CertificateDer::pem_slice_iter(pem).collect();
+            readable.ok().and_then(|listed| Authorities::new(path, listed).ok()).ok_or(fault)
+        })?;
         let mut roots = self.clone();
-        roots.fixed.push(Arc::new(Authorities::parse(path, pem)?));
+        roots.fixed.push(Arc::new(read));
         Ok(roots)
+    }
+
+    /// Checks the content of a `ca_file` for a new revision.
+    ///
+    /// # Errors
+    /// It has no certificate, or a block that is unusable.
+    pub fn check_ca_pem(path: &Path, pem: &[u8]) -> Result<(), RootsError> {
+        Authorities::parse(path, pem).map(drop)
     }
 
     /// Returns the TLS settings of a client that verifies servers with these CA certificates.
@@ -145,26 +169,25 @@ impl TrustRoots {
     }
 }
 
+fn unreadable(path: &Path, error: &std::io::Error) -> RootsError {
+    RootsError::Unreadable { path: path.to_owned(), reason: error.to_string() }
+}
+
 impl Authorities {
     fn read(path: &Path) -> Result<Self, RootsError> {
-        let unreadable = |error: std::io::Error| RootsError::Unreadable {
-            path: path.to_owned(),
-            reason: error.to_string(),
-        };
-        Self::parse(path, &std::fs::read(path).map_err(unreadable)?)
+        let file =
+            UserFile::open_regular(path).and_then(|file| file.bytes(pem::AUTHORITIES_BYTES_MAX));
+        Self::parse(path, &file.map_err(|error| unreadable(path, &error))?)
     }
 
-    fn parse(path: &Path, pem: &[u8]) -> Result<Self, RootsError> {
-        let unreadable = |e: rustls_pki_types::pem::Error| RootsError::Unreadable {
-            path: path.to_owned(),
-            reason: e.to_string(),
-        };
+    fn parse(path: &Path, file: &[u8]) -> Result<Self, RootsError> {
+        Self::new(path, pem::certificates(file).map_err(|error| unreadable(path, &error))?)
+    }
+
+    fn new(path: &Path, listed: Vec<CertificateDer<'static>>) -> Result<Self, RootsError> {
         let mut store = RootCertStore::empty();
-        let mut listed = Vec::new();
-        for (index, certificate) in CertificateDer::pem_slice_iter(pem).enumerate() {
-            let certificate = certificate.map_err(unreadable)?;
-            listed.push(certificate.clone());
-            store.add(certificate).map_err(|e| RootsError::Unusable {
+        for (index, certificate) in listed.iter().enumerate() {
+            store.add(certificate.clone()).map_err(|e| RootsError::Unusable {
                 path: path.to_owned(),
                 index,
                 reason: e.to_string(),
@@ -204,15 +227,14 @@ fn read_system() -> (RootCertStore, usize) {
 
 /// Checks the period of validity of a certificate that is trusted as it is.
 fn check_dates(certificate: &CertificateDer<'_>, now: UnixTime) -> Result<(), CertificateError> {
-    let (_, parsed) =
-        parse_x509_certificate(certificate).map_err(|_| CertificateError::BadEncoding)?;
-    let validity = parsed.validity();
-    let now = i128::from(now.as_secs());
-    if now < validity.not_before.timestamp().into() {
-        return Err(CertificateError::NotValidYet);
+    let period = validity(certificate).ok_or(CertificateError::BadEncoding)?;
+    let [not_before, not_after] = [period.0, period.1]
+        .map(|end| UnixTime::since_unix_epoch(Duration::from_secs(end.seconds())));
+    if now < not_before {
+        return Err(CertificateError::NotValidYetContext { time: now, not_before });
     }
-    if now > validity.not_after.timestamp().into() {
-        return Err(CertificateError::Expired);
+    if now > not_after {
+        return Err(CertificateError::ExpiredContext { time: now, not_after });
     }
     Ok(())
 }
@@ -340,5 +362,58 @@ mod tests {
             assert_eq!(trusted(), expected);
         }
         assert!(!accepts(&new, "other.example"));
+    }
+
+    /// Returns the number of certificates that a `ca_file` with this content gives, or its error.
+    fn count(content: &[u8]) -> Result<usize, String> {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("ca.pem");
+        std::fs::write(&path, content).unwrap();
+        Authorities::read(&path).map(|read| read.listed.len()).map_err(|error| error.to_string())
+    }
+
+    fn two_authorities() -> [String; 2] {
+        ["one", "two"].map(|name| crate::test_certificates::Authority::new(name).pem)
+    }
+
+    #[test]
+    fn a_ca_file_keeps_each_certificate_however_it_was_saved() {
+        let [one, two] = two_authorities();
+        let marked = format!("\u{feff}{one}{two}");
+        for (how, content) in [
+            ("a mark", marked.clone().into_bytes()),
+            ("UTF-16", marked.encode_utf16().flat_map(u16::to_le_bytes).collect()),
+            ("two marks", format!("\u{feff}{one}\u{feff}{two}").into_bytes()),
+            ("no line end", format!("{}{two}", one.trim_end()).into_bytes()),
+            ("indented", format!("{one}\n{two}").replace('\n', "\r\n  ").into_bytes()),
+            ("Latin-1", [b"O=M\xfcller\n", one.as_bytes(), two.as_bytes()].concat()),
+        ] {
+            assert_eq!(count(&content), Ok(2), "{how}");
+        }
+    }
+
+    #[test]
+    fn a_ca_file_with_a_block_that_would_be_skipped_is_refused() {
+        let [one, two] = two_authorities();
+        let wide: Vec<u8> =
+            format!("\u{feff}{one}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for (content, cause) in [
+            (one.replace("CERTIFICATE", "TRUSTED CERTIFICATE").into_bytes(), "openssl x509"),
+            (one.replacen("-----BEGIN", "----BEGIN", 1).into_bytes(), "PEM block"),
+            (one.replace("-----END CERTIFICATE-----", "").into_bytes(), "PEM block"),
+            (wide, "UTF-8"),
+        ] {
+            for parts in [[&content, two.as_bytes()], [two.as_bytes(), &content]] {
+                let error = count(&parts.concat()).unwrap_err();
+                assert!(error.contains(cause), "{error}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_stored_revision_loads_with_a_block_that_is_skipped() {
+        let [one, two] = two_authorities();
+        let pem = one.replace("CERTIFICATE", "TRUSTED CERTIFICATE") + &two;
+        TrustRoots::none().with_ca_pem(Path::new("ca.pem"), pem.as_bytes()).unwrap();
     }
 }

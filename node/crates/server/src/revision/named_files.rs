@@ -1,14 +1,15 @@
 //! The files that the configuration names. `exequatur config check` reports the faults in them that
 //! would prevent the node from starting.
 
-use std::{fs::File, io::ErrorKind};
+use std::io::ErrorKind;
 
 use exequatur_core::time::UnixTime;
-use exequatur_membership::{LoadedConfig, resolve};
+use exequatur_membership::{LoadedConfig, read_text, resolve};
 use exequatur_platform::{
     error_chain::with_causes,
     net::certificate::{PairFiles, pair::PairContents},
     private_file::{self, PrivateFileError},
+    user_file::UserFile,
 };
 use exequatur_policy::config::{ConfigPart, FileContent, FolderSettings, NamedFile, Transport};
 use exequatur_providers::{Proxy, ProxyError, TrustRoots, read_bearer_token, read_key_file};
@@ -43,22 +44,23 @@ pub enum FileFaultKind {
 async fn check(file: &NamedFile, configured: &LoadedConfig) -> Option<FileFault> {
     let path = configured.path(file);
     if let Some(pem) = configured.content.files.get(&file.path).filter(|_| file.key == "ca_file") {
-        let error = TrustRoots::none().with_ca_pem(&path, pem.as_bytes()).err()?;
+        let error = TrustRoots::check_ca_pem(&path, pem.as_bytes()).err()?;
         return Some(fault(file, FileFaultKind::Unusable, error.to_string()));
     }
     if file.is_secret() {
         let error = private_file::check(&path).err()?;
         return Some(secret_fault(file, &error));
     }
-    if let Err(error) = File::open(&path) {
+    if let Err(error) = UserFile::open(&path) {
         let is_absent = [ErrorKind::NotFound, ErrorKind::PermissionDenied].contains(&error.kind());
         let kind = if is_absent { FileFaultKind::Absent } else { FileFaultKind::Unusable };
         return Some(fault(file, kind, format!("`{}` cannot be read: {error}", path.display())));
     }
     let message = match file.content {
         FileContent::Authorities if file.part != ConfigPart::Machine => {
-            match TrustRoots::none().with_ca_file(&path) {
-                Ok(_) => format!(
+            match TrustRoots::none().with_ca_file(&path).map(|_| read_text(&path)) {
+                Ok(Err(error)) => format!("`{}` cannot be read: {error}", path.display()),
+                Ok(Ok(_)) => format!(
                     "`{}` contains a private key, which no revision may carry: name a file with the \
                      certificates alone",
                     path.display()

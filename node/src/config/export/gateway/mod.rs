@@ -16,7 +16,7 @@ use std::{
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use clap::Args;
-use exequatur_core::remote_text::sanitise;
+use exequatur_core::{remote_text::sanitise, user_text};
 use exequatur_platform::private_file;
 use exequatur_policy::{
     client::{Client, ClientAuth},
@@ -193,7 +193,9 @@ fn credentials(client: &Client, file: &[u8]) -> Result<Zeroizing<String>, CliErr
              the routes to a client with `auth.secret_sha256`"
         )));
     };
-    let secret = str::from_utf8(file).unwrap_or_default().trim();
+    let secret = user_text::value(file)
+        .map_err(|error| refusal(&format!("--secret-file cannot be read: {error}")))?;
+    let secret = secret.as_str();
     // With a wrong secret, the gateway would start and then refuse every request.
     if !hashes.iter().any(|hash| hash.matches(secret)) {
         return Err(refusal(&format!(

@@ -5,6 +5,7 @@
 //! the new files are invalid, the error is reported and the old certificate stays in use.
 
 pub mod pair;
+pub mod pem;
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -18,7 +19,10 @@ use rustls::{
 };
 
 use self::pair::{Pair, PairContents};
-use crate::{clock::Clock, telemetry::metrics::Metrics};
+use crate::{
+    clock::{Clock, rfc3339},
+    telemetry::metrics::Metrics,
+};
 
 pub use self::pair::{PairError, PairFiles};
 
@@ -119,7 +123,7 @@ impl CertificateWatch {
             match self.reload_if_changed().await {
                 Ok(Reload::Unchanged) => {}
                 Ok(Reload::Replaced { not_after }) => {
-                    tracing::info!(%not_after, "serving a new certificate");
+                    tracing::info!(not_after = rfc3339(not_after), "serving a new certificate");
                 }
                 Err(error) => {
                     self.metrics.certificate_reload_failures.inc();

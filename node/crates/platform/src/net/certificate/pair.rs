@@ -1,29 +1,24 @@
 //! A certificate and its key in PEM files. The files are read up to a size limit, parsed, and
 //! checked to match.
 
-use std::{
-    fs::File,
-    io::{self, Read as _},
-    path::{Path, PathBuf},
-};
+use std::{io, path::PathBuf};
 
 use aws_lc_rs::digest::{self, Digest, SHA256};
 use exequatur_core::time::UnixTime;
 use rustls::sign::CertifiedKey;
-use rustls_pki_types::{
-    CertificateDer, PrivateKeyDer,
-    pem::{self, PemObject as _},
-};
+use rustls_pki_types::CertificateDer;
 use zeroize::Zeroizing;
 
+use super::pem;
 use crate::{
+    clock::rfc3339,
     net::tls::provider,
     private_file::{self, PrivateFileError},
+    user_file,
 };
 
-/// The maximum size of a PEM file in bytes. A chain of ten RSA-4096 certificates needs a quarter of
-/// it.
-const PEM_BYTES_MAX: u64 = 64 * 1024;
+/// The maximum size in bytes of the file of a chain. Ten RSA-4096 certificates need a quarter of it.
+pub const CHAIN_BYTES_MAX: usize = 64 * 1024;
 /// The maximum size in bytes of the file of a private key, which may also contain the certificates.
 pub const KEY_BYTES_MAX: usize = 64 * 1024;
 
@@ -44,15 +39,10 @@ pub enum PairError {
     Key(#[from] PrivateFileError),
     #[error("`{}` cannot be read", path.display())]
     Read { path: PathBuf, source: io::Error },
-    #[error(
-        "`{}` is longer than {PEM_BYTES_MAX} bytes: configure the path of the PEM file",
-        path.display()
-    )]
-    TooLong { path: PathBuf },
     #[error("`{}` holds no certificate: expected PEM blocks `CERTIFICATE`, leaf first", path.display())]
     NoCertificate { path: PathBuf },
     #[error("`{}` is not the PEM file that is expected here", path.display())]
-    Pem { path: PathBuf, source: pem::Error },
+    Pem { path: PathBuf, source: io::Error },
     /// The key and the certificate do not match, or one of them has an unsupported type.
     #[error(
         "key `{}` does not match certificate `{}`: install the pair that was issued together",
@@ -62,8 +52,8 @@ pub enum PairError {
     #[error("the first certificate of `{}` cannot be parsed", path.display())]
     Malformed { path: PathBuf },
     #[error(
-        "the certificate is valid from {not_before} to {not_after}, but it is {now}: check the \
-         clock, or renew it"
+        "the certificate is valid from {} to {}, but it is {}: check the clock, or renew it",
+        rfc3339(*not_before), rfc3339(*not_after), rfc3339(*now)
     )]
     OutOfDate { not_before: UnixTime, not_after: UnixTime, now: UnixTime },
 }
@@ -78,7 +68,7 @@ pub struct Pair {
 
 /// The contents of both files.
 pub struct PairContents {
-    certificates: Vec<u8>,
+    certificates: Zeroizing<Vec<u8>>,
     key: Zeroizing<Vec<u8>>,
 }
 
@@ -88,7 +78,9 @@ impl PairContents {
     /// # Errors
     /// A file cannot be read or is too large, or the key is open to others.
     pub async fn read(files: &PairFiles) -> Result<Self, PairError> {
-        let certificates = read_bounded(&files.certificates).await?;
+        let certificates = user_file::read_regular_async(&files.certificates, CHAIN_BYTES_MAX)
+            .await
+            .map_err(|source| PairError::Read { path: files.certificates.clone(), source })?;
         let key = private_file::read_async(&files.key, 1, KEY_BYTES_MAX).await?;
         Ok(Self { certificates, key })
     }
@@ -106,8 +98,7 @@ impl PairContents {
     /// Parses both files and checks that they match.
     pub fn pair(&self, files: &PairFiles, now: UnixTime) -> Result<Pair, PairError> {
         let path = || files.certificates.clone();
-        let chain = CertificateDer::pem_slice_iter(&self.certificates)
-            .collect::<Result<Vec<_>, _>>()
+        let chain = pem::certificates(&self.certificates)
             .map_err(|source| PairError::Pem { path: path(), source })?;
         let leaf = chain.first().ok_or_else(|| PairError::NoCertificate { path: path() })?;
         let (not_before, not_after) =
@@ -119,38 +110,13 @@ impl PairContents {
         // clients, while others find their root before it.
         let not_after =
             chain.iter().filter_map(validity).map(|(_, end)| end).fold(not_after, Ord::min);
-        let key = PrivateKeyDer::from_pem_slice(&self.key)
+        let key = pem::private_key(&self.key)
             .map_err(|source| PairError::Pem { path: files.key.clone(), source })?;
         let key = CertifiedKey::from_der(chain, key, &provider()).map_err(|source| {
             PairError::NoPair { certificates: path(), key: files.key.clone(), source }
         })?;
         Ok(Pair { key, not_after })
     }
-}
-
-/// Reads a PEM file.
-///
-/// # Errors
-/// The file cannot be read or is too large.
-pub async fn read_bounded(path: &Path) -> Result<Vec<u8>, PairError> {
-    // One further byte distinguishes a file that is too long from one of the maximum length.
-    let read = read_at_most(path.to_owned(), PEM_BYTES_MAX + 1).await;
-    let bytes = read.map_err(|source| PairError::Read { path: path.to_owned(), source })?;
-    if bytes.len() as u64 > PEM_BYTES_MAX {
-        return Err(PairError::TooLong { path: path.to_owned() });
-    }
-    Ok(bytes)
-}
-
-/// Reads the first `max` bytes of a file in a single job of the blocking pool. `tokio::fs::File`
-/// uses a job for each chunk, which takes ten times as long.
-pub async fn read_at_most(path: PathBuf, max: u64) -> io::Result<Vec<u8>> {
-    let read = move || {
-        let mut bytes = Vec::new();
-        File::open(path)?.take(max).read_to_end(&mut bytes)?;
-        Ok(bytes)
-    };
-    tokio::task::spawn_blocking(read).await.map_err(io::Error::other)?
 }
 
 /// Returns the first and the last second in which a certificate is valid, or `None` if it is malformed.
@@ -185,11 +151,26 @@ mod tests {
                 certificates: chain
                     .iter()
                     .flat_map(|pair| pair.certificate.pem().into_bytes())
-                    .collect(),
+                    .collect::<Vec<_>>()
+                    .into(),
                 key: Zeroizing::new(chain[0].key.serialize_pem().into_bytes()),
             };
             let pair = contents.pair(&files, UnixTime::from_seconds(1_800_000_000)).unwrap();
             assert_eq!(pair.not_after.seconds(), 1_893_456_000, "{years:?}");
         }
+    }
+
+    #[test]
+    fn a_pair_from_windows_is_read_whole() {
+        let chain = ["leaf", "next"].map(|name| Authority::new("one test").sign(name));
+        let marked = chain.iter().map(|pair| format!("\u{feff}{}", pair.certificate.pem()));
+        let key = format!("\u{feff}{}", chain[0].key.serialize_pem());
+        let contents = PairContents {
+            certificates: marked.collect::<String>().into_bytes().into(),
+            key: Zeroizing::new(key.encode_utf16().flat_map(u16::to_le_bytes).collect()),
+        };
+        let files = PairFiles { certificates: "tls.pem".into(), key: "tls.key".into() };
+        let pair = contents.pair(&files, UnixTime::from_seconds(1_800_000_000)).unwrap();
+        assert_eq!(pair.key.cert.len(), 2);
     }
 }

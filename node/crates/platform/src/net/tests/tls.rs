@@ -204,13 +204,13 @@ async fn invalid_pair_is_reported_once_and_not_used() {
         ("is not the PEM file", (good.0.clone(), "no key".to_owned())),
         ("is not the PEM file", (good.0.clone(), good.0.clone())),
         ("is longer than", (" ".repeat(70_000), good.1.clone())),
-        ("check the clock, or renew it", dated(1999, 2000)),
+        ("from 1999-01-01T00:00:00Z to 2000-01-01T00:00:00Z", dated(1999, 2000)),
         ("check the clock, or renew it", dated(4000, 4001)),
     ];
     for (reason, pair) in cases {
         install(&served.directory, pair);
         let error = served.watch.reload_if_changed().await.unwrap_err();
-        assert!(error.to_string().contains(reason), "{error}");
+        assert!(crate::error_chain::with_causes(&error).contains(reason), "{error}");
         let mut stream = connect(&served.server, client(&[&good.0])).await;
         assert_eq!(leaf(&stream), der(&good.0));
         assert!(ask(&mut stream).await.contains("200 OK"));
