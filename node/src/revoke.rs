@@ -6,10 +6,7 @@ mod check;
 mod person;
 mod show;
 
-use std::{
-    io::Read as _,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand, ValueEnum};
 use exequatur_admin_api::PersonalText;
@@ -25,18 +22,16 @@ use exequatur_server::admin::{
         RevokeSubject, RevokeToken, SuspendBorder,
     },
 };
-use exequatur_verify::status_list::ListId;
-use zeroize::Zeroizing;
+use exequatur_verify::{jose::TOKEN_BYTES_MAX, status_list::ListId};
 
 use self::person::PersonArguments;
 use super::{
     CliError, Exit, Format, Output,
     connection::{Change, region},
     revoked,
+    subject::ids::read_id,
+    token::read_token_text,
 };
-
-/// The maximum size of a value: a token has at most 2 KiB, a subject 255 characters.
-const VALUE_BYTES_MAX: u64 = 3 * 1_024;
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
@@ -49,8 +44,8 @@ until the block expires or is lifted. A block lasts at most 400 days, and can be
 
 The id of a user or session is read from the file in --from, or from standard input with `--from
 -`. It is the value of the claim that `subject` or `session` of the `[[provider]]` names: `sub`
-and `sid` for most providers, `oid` for Entra, `uid` for Okta. The file must contain nothing else.
-An e-mail address or a name matches no user.
+and `sid` for most providers, `oid` for Entra, `uid` for Okta. The file has one line of CSV, so an
+id with a comma stands in quotation marks. An e-mail address or a name matches no user.
 
 With --pseudonym, the file has the `sub` that a service has logged. The region finds the user for as
 long as a record links that `sub`, and never shows the id at the provider. This needs the database.
@@ -310,7 +305,7 @@ impl Revoke {
                 let request = RevokeSession {
                     provider: of.provider.clone(),
                     tenant: of.tenant.clone(),
-                    value: personal_value(&of.from)?,
+                    value: read_id(&of.from)?,
                     home: home.home.clone(),
                     reason: why.reason.clone(),
                 };
@@ -318,8 +313,7 @@ impl Revoke {
             }
             Self::Subject(subject) => subject.run(output),
             Self::Token(Token { from, why, change }) => {
-                let request =
-                    RevokeToken { token: personal_value(from)?, reason: why.reason.clone() };
+                let request = RevokeToken { token: read_token(from)?, reason: why.reason.clone() };
                 ask(output, &request, change)
             }
             Self::Border(Border { rule, length, why, change }) => {
@@ -457,7 +451,7 @@ impl Lift {
                 let subject = BlockedSubject {
                     provider: provider.clone(),
                     tenant: self.tenant.clone(),
-                    value: personal_value(from)?,
+                    value: read_id(from)?,
                     service: self.service,
                 };
                 Ok(match self.origin {
@@ -473,37 +467,17 @@ impl Lift {
     }
 }
 
-fn personal_value(from: &Path) -> Result<PersonalText, CliError> {
-    Ok(value(from, &mut Zeroizing::default())?.to_owned().try_into()?)
-}
-
-/// Reads a value from a file or standard input into `text`, and returns it without the end of its
-/// line.
-pub(super) fn value<'a>(from: &Path, text: &'a mut Zeroizing<String>) -> Result<&'a str, CliError> {
-    let name = from.display();
-    let unread = |error| CliError::unread(from, error);
-    if from == Path::new("-") {
-        std::io::stdin().take(VALUE_BYTES_MAX + 1).read_to_string(text).map_err(unread)?;
-    } else {
-        let file = std::fs::File::open(from).map_err(unread)?;
-        file.take(VALUE_BYTES_MAX + 1).read_to_string(text).map_err(unread)?;
-    }
-    let value = text.trim_end_matches(['\r', '\n']);
-    if value.is_empty() || text.len() as u64 > VALUE_BYTES_MAX {
-        let text =
-            format_args!("`{name}` must contain one value of at most {VALUE_BYTES_MAX} bytes");
-        return Err(CliError::new(Exit::Local, text));
-    }
-    // Such a value would match no user, and the command would not report an error.
-    let odd = |c: char| c.is_control() || c == '\u{feff}';
-    if value.trim() != value || value.contains(odd) {
+fn read_token(from: &Path) -> Result<PersonalText, CliError> {
+    let token = read_token_text(from)?;
+    // Of several tokens, the node would revoke none.
+    if token.is_empty() || token.len() > TOKEN_BYTES_MAX || token.contains(char::is_control) {
+        let name = from.display();
         let text = format_args!(
-            "`{name}` must contain one value and nothing else: it has a space at an end, another line, or an invisible \
-             character"
+            "`{name}` must contain one value: a token of at most {TOKEN_BYTES_MAX} bytes, on one line"
         );
         return Err(CliError::new(Exit::Local, text));
     }
-    Ok(value)
+    Ok(token.as_str().to_owned().try_into()?)
 }
 
 fn list_id(text: &str) -> Result<ListId, String> {

@@ -13,8 +13,7 @@ use exequatur_server::admin::{
 use indicatif::{ProgressBar, ProgressFinish};
 use serde_json::json;
 
-use super::personal_value;
-use crate::{CliError, Exit, Output, connection::Connection};
+use crate::{CliError, Exit, Output, connection::Connection, subject::ids::read_id};
 
 /// A user or service, by the id at a provider or by a service's `sub`.
 #[derive(Debug, Args)]
@@ -52,7 +51,7 @@ impl PersonArguments {
         Ok(NamedSubject::Id(BlockedSubject {
             provider: provider.clone(),
             tenant: self.tenant.clone(),
-            value: personal_value(&self.from)?,
+            value: read_id(&self.from)?,
             service: self.service,
         }))
     }
@@ -68,8 +67,7 @@ pub(super) fn link(
     command: &str,
     changes_block: bool,
 ) -> Result<LinkedPseudonym, CliError> {
-    let mut request =
-        FindPseudonym { pseudonym: personal_value(from)?, search: None, changes_block };
+    let mut request = FindPseudonym { pseudonym: read_id(from)?, search: None, changes_block };
     let progress = ProgressBar::new_spinner()
         .with_message("searching the audit log for the pseudonym")
         .with_finish(ProgressFinish::AndClear);

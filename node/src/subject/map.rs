@@ -11,21 +11,18 @@ use std::{
 
 use clap::Args;
 use exequatur_admin_api::PersonalText;
+use exequatur_platform::user_file::UserFile;
 use exequatur_privacy::{MappedSubjects, PseudonymBasis};
 use exequatur_server::admin::subject_map::MapSubjects;
 use indicatif::{ProgressBar, ProgressFinish};
 use serde::Serialize;
-use zeroize::Zeroizing;
 
+use super::ids::{BadLine, Ids};
 use crate::{CliError, Exit, Output, connection::Connection, output::progress_bar};
 
 /// The size from which a batch is sent, however few ids it has. Such a body fits into a request even if
 /// JSON escapes every byte, and a link of 1 Mbit/s carries it before the node stops waiting.
 const BATCH_BYTES: usize = 512 * 1024;
-/// The byte order mark, with which some editors and databases begin a file.
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
-/// The length of the longest line that can be an id, with a byte order mark and CR LF.
-const LINE_BYTES_MAX: usize = MapSubjects::ID_BYTES_MAX + BYTE_ORDER_MARK.len() + 2;
 /// The number of bad lines that an error names.
 const NAMED_LINES_MAX: usize = 10;
 
@@ -52,11 +49,12 @@ pub(crate) struct Map {
 
 /// The text below the options in the command's help.
 pub(super) const HELP: &str = "\
-Each line is the value of the claim that `subject` of the `[[provider]]` names, in UTF-8, without
-quotes and without a header. The node cannot tell whether it belongs to a user. Run the command in the
-users' home region: a stand-in issues the same pseudonyms, but converts only the ids of its own users.
+Each line is the value of the claim that `subject` of the `[[provider]]` names. The file is CSV with
+one column and no header, so an id with a comma stands in quotation marks. The node cannot tell whether
+an id belongs to a user. Run the command in the users' home region: a stand-in issues the same
+pseudonyms, but converts only the ids of its own users.
 
-The result is CSV (RFC 4180) with the header `provider_sub,sub`, and one row for each line. Only its
+The result is CSV (RFC 4180) with the header `provider_sub,sub`, and one row for each id. Only its
 owner can read it. Delete it after use, because it tells who is behind each pseudonym. The file
 appears once it is complete: a bad line, or a revision that changes the pseudonyms meanwhile, ends the
 command without a file. A command that is killed leaves a file whose name ends in `.partial`.
@@ -138,11 +136,8 @@ impl Map {
         if self.from == Path::new("-") {
             return Ok((Box::new(io::stdin()), spinner()));
         }
-        let file = File::open(&self.from)?;
-        let length = file.metadata()?.len();
-        if length == 0 {
-            return Ok((Box::new(file), spinner()));
-        }
+        let file = UserFile::open(&self.from)?;
+        let Some(length) = file.length() else { return Ok((Box::new(file), spinner())) };
         let bar = progress_bar("converting");
         bar.set_length(length);
         Ok((Box::new(file), bar))
@@ -187,10 +182,10 @@ fn convert(
     let unwritten = |error: csv::Error| Fault::Write(error.into());
     let mut table = csv::WriterBuilder::new().terminator(csv::Terminator::CRLF).from_writer(out);
     table.write_record(["provider_sub", "sub"]).map_err(unwritten)?;
-    let mut lines = Lines { input, number: 0 };
+    let mut input = Ids::new(input, MapSubjects::ID_BYTES_MAX);
     let mut summary: Option<Summary> = None;
     loop {
-        let ids = lines.next_batch()?;
+        let ids = next_batch(&mut input)?;
         if ids.is_empty() {
             break;
         }
@@ -223,89 +218,38 @@ fn convert(
     summary.ok_or_else(|| Fault::Other(CliError::new(Exit::Local, empty)))
 }
 
-/// The lines of the input.
-struct Lines<R> {
-    input: R,
-    /// The number of the last line that was read, from 1.
-    number: u64,
-}
-
-impl<R: BufRead> Lines<R> {
-    /// Returns the ids for one request, or none at the end of the input.
-    fn next_batch(&mut self) -> Result<Vec<PersonalText>, Fault> {
-        let mut ids = Vec::new();
-        let mut bytes = 0;
-        while ids.len() < MapSubjects::IDS_MAX && bytes < BATCH_BYTES {
-            match self.next_line().map_err(Fault::Read)? {
-                None => break,
-                Some(Ok(id)) => {
-                    bytes += id.expose().len();
-                    ids.push(id);
-                }
-                Some(Err(fault)) => {
-                    let text = self.describe_bad_lines(fault).map_err(Fault::Read)?;
-                    return Err(Fault::Other(CliError::new(Exit::Local, text)));
-                }
+/// Returns the ids for one request, or none at the end of the input.
+fn next_batch(input: &mut Ids<impl BufRead>) -> Result<Vec<PersonalText>, Fault> {
+    let mut ids = Vec::new();
+    let mut bytes = 0;
+    while ids.len() < MapSubjects::IDS_MAX && bytes < BATCH_BYTES {
+        match input.read().map_err(Fault::Read)?.or_else(|| input.lone_header().map(Err)) {
+            None => break,
+            Some(Ok(id)) => {
+                bytes += id.expose().len();
+                ids.push(id);
+            }
+            Some(Err(line)) => {
+                let text = describe_bad_lines(line, input).map_err(Fault::Read)?;
+                return Err(Fault::Other(CliError::new(Exit::Local, text)));
             }
         }
-        Ok(ids)
     }
-
-    /// Returns the id on the next line, or what is wrong with that line.
-    fn next_line(&mut self) -> io::Result<Option<Result<PersonalText, &'static str>>> {
-        // The buffer never grows, so no reallocation leaves a copy of an id that is not zeroed.
-        let mut line = Zeroizing::new(Vec::with_capacity(LINE_BYTES_MAX));
-        let length = (&mut self.input).take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut line)?;
-        if length == 0 {
-            return Ok(None);
-        }
-        self.number += 1;
-        // The rest of an overlong line must not be read as another id.
-        if length == LINE_BYTES_MAX && !line.ends_with(b"\n") {
-            self.input.skip_until(b'\n')?;
-        }
-        let line = line.strip_suffix(b"\n").unwrap_or(line.as_slice());
-        let line = line.strip_suffix(b"\r").unwrap_or(line);
-        let unmarked = line.strip_prefix(BYTE_ORDER_MARK).filter(|_| self.number == 1);
-        Ok(Some(parse_id(unmarked.unwrap_or(line))))
-    }
-
-    /// Reads the rest of the input, so that one run finds all bad lines. The text has no content of a
-    /// line, because that may be a person's id.
-    fn describe_bad_lines(&mut self, first: &str) -> io::Result<String> {
-        let mut named = vec![format!("line {} {first}", self.number)];
-        let mut count = 1_u64;
-        while let Some(line) = self.next_line()? {
-            if let Err(fault) = line {
-                count += 1;
-                if named.len() < NAMED_LINES_MAX {
-                    named.push(format!("line {} {fault}", self.number));
-                }
-            }
-        }
-        Ok(format!(
-            "each line must be one id, and {count} of {} lines are not. Correct or remove them, \
-             beginning with:\n  {}",
-            self.number,
-            named.join("\n  ")
-        ))
-    }
+    Ok(ids)
 }
 
-/// Reads an id byte for byte, as the region does in a token. White space around it is far more likely
-/// the padding of an export than a part of the id, and either guess would give a wrong pseudonym.
-fn parse_id(line: &[u8]) -> Result<PersonalText, &'static str> {
-    if line.len() > MapSubjects::ID_BYTES_MAX {
-        return Err("is longer than 255 bytes");
+/// Reads on, so that one run finds several bad lines.
+fn describe_bad_lines(first: BadLine, input: &mut Ids<impl BufRead>) -> io::Result<String> {
+    let mut named = vec![first.to_string()];
+    while named.len() < NAMED_LINES_MAX
+        && let Some(line) = input.read()?
+    {
+        named.extend(line.err().map(|line| line.to_string()));
     }
-    let id = str::from_utf8(line).map_err(|_| "is not UTF-8")?;
-    if id.contains(char::is_control) {
-        return Err("has a tab or another control character");
-    }
-    if id.trim() != id {
-        return Err("begins or ends with white space");
-    }
-    PersonalText::try_from(id.to_owned()).map_err(|_| "is empty")
+    Ok(format!(
+        "each line must be one id. Correct or remove those that are not, beginning with:\n  {}",
+        named.join("\n  ")
+    ))
 }
 
 #[cfg(test)]
@@ -340,7 +284,7 @@ mod tests {
 
     #[test]
     fn ids_are_kept_byte_for_byte_and_quoted_where_csv_needs_it() {
-        let input = "\u{feff}Ann\r\ncn=a b,o=\"c\"\nAnn\né";
+        let input = "\u{feff}Ann\r\n\"cn=a b,o=\"\"c\"\"\"\nAnn\né";
         let rows = "provider_sub,sub\r\nAnn,3\r\n\"cn=a b,o=\"\"c\"\"\",12\r\nAnn,3\r\né,2\r\n";
         assert_eq!(table(input.as_bytes()).unwrap(), rows);
         let longest = format!("\u{feff}{}\r\nb\n", "a".repeat(255));
@@ -349,22 +293,22 @@ mod tests {
 
     #[test]
     fn bad_lines_are_named_by_number_and_never_by_content() {
-        let long = format!("{}\n{}\nann\n", "ann".repeat(86), "ann".repeat(100_000));
-        let input = [b"ann\n\nann \nann\tb\nann\xff\n".as_slice(), long.as_bytes()].concat();
-        let expected = "each line must be one id, and 6 of 8 lines are not. Correct or remove them, \
-            beginning with:\n  line 2 is empty\n  line 3 begins or ends with white space\n  line 4 has a \
-            tab or another control character\n  line 5 is not UTF-8\n  line 6 is longer than 255 \
-            bytes\n  line 7 is longer than 255 bytes";
-        assert_eq!(table(&input).unwrap_err(), expected);
+        let input =
+            format!("ann\n\n{}\n\"ann \"\n{}\nann,ann\n", "ann".repeat(86), "ann".repeat(9_999));
+        let expected = "each line must be one id. Correct or remove those that are not, beginning with:\n  \
+            line 3 is longer than 255 bytes\n  line 4 has white space at an end, inside its quotation \
+            marks\n  line 5 is longer than 255 bytes";
+        assert_eq!(table(input.as_bytes()).unwrap_err(), expected);
 
-        let many = table(&[b'\n'; 50]).unwrap_err();
-        assert!(many.contains("50 of 50 lines") && many.ends_with("line 10 is empty"), "{many}");
+        let many = table("a,b\n".repeat(50).as_bytes()).unwrap_err();
+        assert!(many.contains("line 10 ") && !many.contains("line 11 "), "{many}");
+        assert!(table(b"user_id\n").unwrap_err().contains("line 1 looks like a header"));
         assert!(table(b"").unwrap_err().contains("the input is empty"));
     }
 
     #[test]
     fn every_batch_fits_into_a_request() {
-        for (id, count, batches) in [("a".to_owned(), 20_001, 3), ("\"".repeat(255), 5_000, 3)] {
+        for (id, count, batches) in [("a".to_owned(), 20_001, 3), ("\\".repeat(255), 5_000, 3)] {
             let input = format!("{id}\n").repeat(count);
             let mut sent = 0;
             let summary = convert(input.as_bytes(), io::sink(), |ids| {

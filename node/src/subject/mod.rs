@@ -2,6 +2,7 @@
 //! standard input, never from an argument.
 
 mod erase;
+pub(crate) mod ids;
 mod map;
 mod print;
 mod report;

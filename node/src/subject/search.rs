@@ -11,12 +11,9 @@ use exequatur_server::admin::subjects::{
 };
 use indicatif::{ProgressBar, ProgressFinish};
 use tokio::time::sleep;
-use zeroize::Zeroizing;
 
-use super::Person;
-use crate::{
-    CliError, Exit, connection::within_rate, outcome::call_error, revoke::value, run::runtime,
-};
+use super::{Person, ids::read_id};
+use crate::{CliError, Exit, connection::within_rate, outcome::call_error, run::runtime};
 
 /// The number of regions that search at the same time.
 pub(super) const REGIONS_AT_ONCE: usize = 4;
@@ -41,8 +38,7 @@ impl Search {
         doing: &'static str,
         command: impl AsyncFnOnce(&Self) -> Result<T, CliError>,
     ) -> Result<T, CliError> {
-        let mut text = Zeroizing::new(String::new());
-        let given = PersonalText::try_from(value(&person.from, &mut text)?.to_owned())?;
+        let given = read_id(&person.from)?;
         let work = Box::pin(async {
             let search = Self::begin(person, given).await?;
             command(&search).await

@@ -110,6 +110,8 @@ pub(super) fn compile(own: &ProfileTable, base: Profile, report: &mut Report<'_>
         person_proof: if own.names_people() { person.clone() } else { base.person_proof },
         person,
         tenant: own.tenant.cloned().or(base.tenant),
+        // A file that names the subject has ids of its own, such as imported ones.
+        lowercase_guids: if own.subject.is_set { Vec::new() } else { base.lowercase_guids },
     }
 }
 

@@ -23,7 +23,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    parts::AdminParts, pseudonyms::LinkedPseudonym, revocations::BlockedSubject, revoker::Revoker,
+    ids, parts::AdminParts, pseudonyms::LinkedPseudonym, revocations::BlockedSubject,
+    revoker::Revoker,
 };
 use crate::facade::{Facade, RevokeError};
 
@@ -131,6 +132,9 @@ async fn check_block(
     }
     let served = facade.for_home(home.as_deref())?;
     let policy = served.policy();
+    if matches!(request.subject, NamedSubject::Id(_)) {
+        ids::check_party(policy, subject.party())?;
+    }
     let user = revocation::subject(policy, subject.party()).map_err(RevokeError::from)?;
     let in_force = served.blocks(&user, subject.service)?;
     let elsewhere = unchecked_homes(policy, &subject, !in_force.is_empty())?;

@@ -11,7 +11,7 @@ use exequatur_privacy::{Eraser, ErasureState};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::parts::AdminParts;
+use super::{ids, parts::AdminParts};
 use crate::facade::ActiveFacade;
 
 /// The longest time for which a request waits, in seconds.
@@ -65,6 +65,7 @@ async fn order_erasure(
 ) -> Result<OrderedErasure, AdminError> {
     let (OrderErasure { issuer, tenant, value }, action) = request.into_parts();
     let facade = facade.load();
+    ids::check_user(facade.policy(), &issuer, value.expose())?;
     let user = Subject { issuer: &issuer, tenant: tenant.as_deref(), value: value.expose() };
     let id = eraser.order(&action, facade.pairwise(), &user).await?;
     Ok(OrderedErasure { id: id.to_string() })

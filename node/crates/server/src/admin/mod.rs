@@ -11,6 +11,7 @@ pub mod drills;
 pub mod erasures;
 pub mod failover;
 pub mod holds;
+mod ids;
 mod key_store;
 pub mod keys;
 pub mod lost_records;

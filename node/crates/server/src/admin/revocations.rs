@@ -19,11 +19,11 @@ use exequatur_core::{
 use exequatur_exchange::revocation::{RevocationMode, RevocationTarget, RevokedParty};
 use exequatur_ledger::{CutRow, KeyThumbprint, Ledger};
 use exequatur_policy::{operator::Permission, region_policy::RegionPolicy};
-use exequatur_verify::status_list::ListId;
+use exequatur_verify::{jose::TOKEN_BYTES_MAX, status_list::ListId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{parts::AdminParts, revoker::Revoker};
+use super::{ids, parts::AdminParts, revoker::Revoker};
 use crate::facade::ActiveFacade;
 
 pub use crate::facade::{RequestedRevocation, RevocationEffect, RevocationReceipt};
@@ -53,7 +53,13 @@ async fn revoke<R: RevocationRequest>(
     revoker: Revoker,
     request: Recorded<R>,
 ) -> Result<RevocationReceipt, AdminError> {
-    revoker.revoke(request.action(), &request.revocation(), request.reason()).await
+    let revocation = request.revocation();
+    // A lift names the id as the block did, and fails by itself if that matches nothing.
+    if revocation.measure != RevocationMode::Lift {
+        let facade = revoker.facade.load();
+        ids::check_target(facade.for_home(revocation.home)?.policy(), revocation.target)?;
+    }
+    revoker.revoke(request.action(), &revocation, request.reason()).await
 }
 
 /// Revokes one token of the region.
@@ -71,6 +77,7 @@ impl AdminRequest for RevokeToken {
     type Reply = RevocationReceipt;
     const ROUTE: Route = Route::post("/v1/revocations/token");
     const PERMISSION: Permission = Permission::Respond;
+    const BYTES_MAX: usize = 2 * TOKEN_BYTES_MAX;
 
     fn lane(&self) -> Lane {
         Lane::Urgent

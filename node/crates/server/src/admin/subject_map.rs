@@ -13,7 +13,7 @@ use exequatur_privacy::{MappedSubjects, SubjectMapping};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::parts::AdminParts;
+use super::{ids, parts::AdminParts};
 use crate::facade::ActiveFacade;
 
 pub(super) fn routes(api: &mut Api<AdminParts>) {
@@ -95,6 +95,11 @@ async fn map_subjects(
         &request.resource,
         &request.provider,
         request.tenant.as_deref(),
+    )?;
+    ids::check_users(
+        facade.policy(),
+        &request.provider,
+        request.ids.iter().map(PersonalText::expose),
     )?;
     // The request may have the short name, which a later revision can give to another service.
     request.action().set_target(request.target(mapping.resource_id()));

@@ -19,7 +19,7 @@ use exequatur_privacy::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::parts::AdminParts;
+use super::{ids, parts::AdminParts};
 use crate::facade::{ActiveFacade, Facade};
 
 pub(super) fn routes(api: &mut Api<AdminParts>) {
@@ -77,6 +77,7 @@ async fn report_subject(
 ) -> Result<SubjectAnswer, AdminError> {
     let (ReportSubject(step), action) = request.into_parts();
     let facade = facade.load();
+    check_id(&facade, &step)?;
     let (page, next) = subjects.report(&action, facade.pairwise(), &step).await?;
     let mut answer = SubjectAnswer {
         page,
@@ -101,6 +102,10 @@ async fn report_subject(
     answer.erasures = eraser.open_of(step.users())?;
     answer.services = subjects.accounts(policy, facade.pairwise(), &step)?;
     Ok(answer)
+}
+
+fn check_id(facade: &Facade, step: &SubjectStep) -> Result<(), AdminError> {
+    step.users().try_for_each(|user| ids::check_user(facade.policy(), user.issuer, user.value))
 }
 
 /// Returns the user's blocks in the region of `facade`, unless its view of revocations is stale.
@@ -144,6 +149,7 @@ async fn erase_subject(
 ) -> Result<ErasedSubject, AdminError> {
     let (EraseSubject(step), action) = request.into_parts();
     let facade = facade.load();
+    check_id(&facade, &step)?;
     let (counts, next) = subjects.erase(&action, facade.pairwise(), &step).await?;
     Ok(ErasedSubject { counts, next })
 }
