@@ -1,5 +1,6 @@
 """The section "Files": a tar file or a folder, of which nothing is unpacked."""
 
+import codecs
 import io
 import os
 import re
@@ -27,10 +28,18 @@ def region_of(path: str) -> str:
 
 
 def read_file(path: str) -> bytes:
+    """Reads keys or a checkpoint that a person has saved, and returns UTF-8 with a line feed after each line."""
     with open(path, "rb") as file:
         if len(data := file.read(FILE_BYTES_MAX + 1)) > FILE_BYTES_MAX:
             raise ValueError(f"{path} has more than 17 MiB")
-    return data
+    is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    try:
+        text = data.decode("utf-16" if is_wide else "utf-8-sig")
+    except UnicodeDecodeError:
+        raise ValueError(f"{path} is neither UTF-8 nor UTF-16 with a byte order mark: save it as UTF-8") from None
+    text = text.strip().replace("\r\n", "\n") + "\n"
+    # A checkpoint without signatures ends with its empty line.
+    return (text if "\n\n" in text else text + "\n").encode()
 
 
 class _Headers(io.BufferedReader):

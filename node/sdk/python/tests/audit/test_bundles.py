@@ -234,6 +234,16 @@ class Files(Case):
             self.assertEqual(code, 3 if member else 0, said)
             self.assertIn(member.name if member else "cosigned", said)
 
+    def test_keys_and_checkpoints_may_be_saved_on_windows(self):
+        keys = pathlib.Path(self.arguments[self.arguments.index("--keys") + 1])
+        note = self.folder / "note"
+        texts = {keys: keys.read_text(), note: pathlib.Path(self.arguments[0], "eu", A, "checkpoint").read_text()}
+        for encoding in ("utf-8-sig", "utf-16"):
+            for path, text in texts.items():
+                path.write_text(text + "\n", encoding, newline="\r\n")
+            code, _, said = run([*self.arguments, "--checkpoint", str(note)])
+            self.assertEqual(code, 0, said)
+
     def test_unreadable_input_is_not_a_refusal(self):
         broken = self.folder / "broken"
         broken.write_bytes(b"[]")
