@@ -9,7 +9,9 @@ use exequatur_ledger::IssuanceBlock;
 use exequatur_platform::clock::Clock;
 use exequatur_policy::config::NodeSettings;
 use exequatur_revocation::ViewAge;
-use exequatur_store::{AdvisoryLock, AdvisoryLockError, SharingMode, Store};
+use exequatur_store::{AdvisoryLock, AdvisoryLockError, OpenError, SharingMode, Store};
+
+use crate::{LoadedConfig, log_binding, node_id};
 
 /// The interval at which the lock is confirmed. A node that has lost it refuses requests after this
 /// time.
@@ -26,6 +28,21 @@ pub fn view_age(advisory_lock: Option<&AdvisoryLock>, clock: &Arc<dyn Clock>) ->
         Some(_) => ViewAge::for_database_holder(clock),
         None => ViewAge::alone(clock),
     })
+}
+
+/// Checks that this machine is no copy of a running one, which would lose its audit log and its votes to it.
+///
+/// # Errors
+/// It is one, or the database does not respond.
+pub async fn require_sole_process(
+    advisory_lock: Option<&mut AdvisoryLock>,
+    configured: &LoadedConfig,
+) -> Result<(), OpenError> {
+    let Some(advisory_lock) = advisory_lock else { return Ok(()) };
+    // Consensus does not start without the node's id either, and names the cause.
+    let Ok(node) = node_id(configured) else { return Ok(()) };
+    let binding = log_binding(&configured.compiled.policy.region, node);
+    advisory_lock.require_sole_process(binding.log).await
 }
 
 /// Compares the clocks before the node serves its first request. [`keep`] handles errors.

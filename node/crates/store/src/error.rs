@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use exequatur_core::{database_url::DatabaseUrlError, region::RegionId};
-use exequatur_platform::private_file::PrivateFileError;
+use exequatur_platform::{error_chain::with_causes, private_file::PrivateFileError};
 
 /// The SQLSTATE of a server that cannot write.
 pub(super) const READ_ONLY: &str = "25006";
@@ -205,6 +205,12 @@ pub enum OpenError {
         found: String,
     },
     #[error(
+        "another process runs as this node on `{location}`, so this machine is a copy of a running one: \
+         to make it a further machine, delete its `cluster.directory` and `cluster.rollback_guard`, and \
+         run `exequatur init`"
+    )]
+    RunsElsewhere { location: String },
+    #[error(
         "no trusted TLS connection to `{address}`: {reason}; in `store.url`, `sslrootcert` names \
          the CA of the server, and `sslmode` sets what is checked"
     )]
@@ -347,8 +353,10 @@ fn explain(code: &str) -> String {
 #[expect(clippy::wildcard_enum_match_arm, reason = "sqlx::Error may grow; the rest is one answer")]
 pub(super) fn without_code(error: &sqlx::Error) -> StoreError {
     match error {
-        sqlx::Error::Io(error) => StoreError::unavailable(error.to_string()),
-        sqlx::Error::Tls(error) => StoreError::unavailable(format!("TLS: {error}")),
+        sqlx::Error::Io(error) => StoreError::unavailable(with_causes(error)),
+        sqlx::Error::Tls(error) => {
+            StoreError::unavailable(format!("TLS: {}", with_causes(&**error)))
+        }
         sqlx::Error::PoolTimedOut => StoreError::unavailable("pool"),
         sqlx::Error::PoolClosed => StoreError::unavailable("closed"),
         sqlx::Error::WorkerCrashed => StoreError::unavailable("worker"),

@@ -209,7 +209,8 @@ impl<M: Machine> Node<M> {
         let live = RevisionSettings::new(&prepared);
         let location = location(settings, directory);
         let sharing = database_lock::sharing_mode(settings);
-        let advisory_lock = machine.lock_database(&location, sharing).await?;
+        let mut advisory_lock = machine.lock_database(&location, sharing).await?;
+        database_lock::require_sole_process(advisory_lock.as_mut(), &configured).await?;
         Box::pin(follow_epoch(&configured, &keys, &machine, &metrics)).await?;
         builder.saved_key_sets.open(configured.node_directory(), revision_key(&builder.secrets)?);
         let listeners = listeners::bind(settings, directory, machine.as_ref(), &metrics).await?;

@@ -20,6 +20,7 @@ use tokio::task::JoinSet;
 use super::{
     classify,
     open::to_open_error,
+    presence::{self, Sign},
     route::{ANSWER_MAX, Route},
     session::Session,
 };
@@ -56,6 +57,8 @@ pub struct AdvisoryLock {
     session: Option<Session>,
     /// The process id of the server for the last session that had the lock.
     backend: i32,
+    /// The sign of life that the session shows.
+    sign: Option<Sign>,
     /// Looks for a newer primary as long as the node runs.
     _watch: JoinSet<()>,
 }
@@ -90,6 +93,7 @@ pub(crate) async fn lock_database(
                     sharing,
                     session,
                     backend,
+                    sign: None,
                     _watch: watch,
                 });
             }
@@ -112,6 +116,32 @@ pub(crate) async fn lock_database(
 }
 
 impl AdvisoryLock {
+    /// Checks that no other process runs as the node with this log. Call it before anything is done in
+    /// that node's name. It takes up to five seconds if such a process has just vanished.
+    ///
+    /// # Errors
+    /// [`OpenError::RunsElsewhere`], or the server does not respond.
+    pub fn require_sole_process(&mut self, log: LogId) -> BoxFuture<'_, Result<(), OpenError>> {
+        Box::pin(async move {
+            let Self { route, location, session, .. } = self;
+            let failed = |error| OpenError::from_store_error(location, error);
+            let session =
+                session.as_mut().ok_or_else(|| failed(StoreError::unavailable("lock")))?;
+            let mut first = None;
+            loop {
+                let generation = session.generation;
+                let looking = async { presence::newest(session, log).await.map_err(classify) };
+                let Some(sign) = route.ask(generation, looking).await.map_err(failed)? else {
+                    return Ok(());
+                };
+                if *first.get_or_insert(sign) != sign {
+                    return Err(OpenError::RunsElsewhere { location: location.clone() });
+                }
+                tokio::time::sleep(presence::LOOK_EVERY).await;
+            }
+        })
+    }
+
     /// Confirms that the node has the lock and is still the writer of its log, and returns the
     /// server's time. After an error, the next call takes the lock again in a new session.
     ///
@@ -127,6 +157,7 @@ impl AdvisoryLock {
                 Some(session) => session,
                 None => {
                     let session = self.reacquire().await?;
+                    self.sign = None;
                     self.session.insert(session)
                 }
             };
@@ -139,13 +170,21 @@ impl AdvisoryLock {
             .bind(log.0.cast_signed())
             // A pooler in transaction mode could run another session's statement of the same name.
             .persistent(false);
-            let asked = self.route.ask::<(i64, i64)>(session.generation, async {
+            let asked = self.route.ask(session.generation, async {
                 self.route.check(session).await?;
-                row.fetch_one(&mut **session).await.map_err(classify)
+                let (epoch, time): (i64, i64) =
+                    row.fetch_one(&mut **session).await.map_err(classify)?;
+                let time = to_time(time)?;
+                // A node that is alone has the whole database, so a copy waits for that lock.
+                if self.sharing == SharingMode::Members {
+                    let shown = presence::show(session, log, self.sign, time).await;
+                    self.sign = Some(shown.map_err(classify)?);
+                }
+                Ok((epoch, time))
             });
             match asked.await {
                 // A smaller epoch is what a failover has left. The writer claims its log again.
-                Ok((epoch, time)) if epoch <= writer_epoch => Ok(to_time(time)?),
+                Ok((epoch, time)) if epoch <= writer_epoch => Ok(time),
                 // A later process has become the writer of this log.
                 Ok(_) => Err(self.taken()),
                 Err(error) => {

@@ -1,13 +1,15 @@
 //! Regions on PostgreSQL: one node without `listen.peer` serves, and others wait for its end. If
 //! the server is away, nothing is lost or left half-done.
 
-use std::fs;
+use std::{fs, process::Command};
 
 use exequatur_lab::harness::{
     cli::region::{Region, answers},
     postgres::{database, execute, relayed_database},
     region::REGION,
 };
+use exequatur_platform::net::loopback::free_port;
+use exequatur_testkit::wait::wait_until;
 
 /// What every command says while the server is away.
 const AWAY: &str = "error: nothing listens at `127.0.0.1:";
@@ -96,6 +98,34 @@ fn a_node_whose_log_was_taken_over_ends_by_itself() {
     let causes = ["another node has taken over `postgres://", "took over this audit log"];
     assert!(causes.iter().any(|cause| said.contains(cause)), "{said}");
     assert!(said.contains("run one node on a database, or several"), "{said}");
+}
+
+#[test]
+fn a_copy_of_a_running_machine_ends_and_the_original_goes_on() {
+    let moved = REGION.replace("sqlite:region.db", &database("cloned"));
+    let with_port =
+        || moved.replace("[listen]", &format!("[listen]\npeer = \"{}\"", free_port().unwrap()));
+    let region = Region::with(&with_port());
+    region.run(&["init"]).done();
+    let original = region.serve();
+    let copy = Region::new();
+    let copied = Command::new("cp").arg("-a").arg(region.path(".")).arg(copy.path("")).status();
+    assert!(copied.unwrap().success());
+    copy.file("region.toml", &with_port());
+    let mut clone = copy.start();
+    wait_until("the end of one node", || {
+        [&clone, &original].iter().any(|node| node.log().contains("\nerror: "))
+    });
+    assert!(clone.log().contains("this machine is a copy"), "{}{}", clone.log(), original.log());
+    assert_eq!(clone.ended().code(), Some(1));
+    region.run(&["keys", "rotate", "audit"]).done();
+
+    // The step that the message names.
+    fs::remove_dir_all(copy.path("cluster")).unwrap();
+    fs::remove_file(copy.path("cluster.rollback_guard")).unwrap();
+    copy.run(&["init"]).done();
+    let _further = copy.serve();
+    region.run(&["keys", "rotate", "audit"]).done();
 }
 
 #[test]

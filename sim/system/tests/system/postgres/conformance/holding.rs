@@ -116,6 +116,30 @@ async fn a_node_learns_that_another_process_writes_its_log() {
 }
 
 #[tokio::test]
+async fn only_a_process_that_still_confirms_its_lock_keeps_another_one_out() {
+    let test = async |fixture: &Fixture| {
+        let store = fixture.created().await;
+        let mut first = held(fixture, SharingMode::Members).await;
+        let mut second = held(fixture, SharingMode::Members).await;
+        learned(&mut first, &store).await.unwrap();
+        let confirming = async {
+            loop {
+                learned(&mut first, &store).await.unwrap();
+            }
+        };
+        let refusal = tokio::select! {
+            () = confirming => unreachable!(),
+            checked = second.require_sole_process(store.log()) => checked.unwrap_err(),
+        };
+        assert!(matches!(refusal, OpenError::RunsElsewhere { .. }), "{refusal:?}");
+        // The first session stays open, as a proxy keeps that of a machine that has crashed.
+        learned(&mut first, &store).await.unwrap();
+        second.require_sole_process(store.log()).await.unwrap();
+    };
+    new_database().await.run(test).await;
+}
+
+#[tokio::test]
 async fn founding_lock_serialises_machines_and_lists_nodes() {
     let test = async |fixture: &Fixture| {
         let region = RegionId::new("eu-central").unwrap();

@@ -74,7 +74,8 @@ impl Machines {
     /// Waits until each machine has its lock on this server.
     pub(super) fn wait_for_locks(&self, server: &PostgresServer) {
         let machines = self.world.lab.running().len().to_string();
-        let locks = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND granted";
+        let locks =
+            "SELECT count(DISTINCT pid) FROM pg_locks WHERE locktype = 'advisory' AND granted";
         wait_until("the lock of each machine", || server.query(locks).unwrap() == machines);
     }
 
