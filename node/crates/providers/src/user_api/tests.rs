@@ -19,7 +19,7 @@ struct Bench {
     clock: Arc<HandClock>,
     provider: Provider,
     client: UserApiClient,
-    _directory: TempDir,
+    directory: TempDir,
 }
 
 impl Bench {
@@ -36,7 +36,7 @@ impl Bench {
         let api = provider.user_api.as_ref().unwrap();
         let client =
             UserApiClient::new(&provider, api, directory.path(), pages.clone(), clock.clone());
-        Self { pages, clock, provider, client, _directory: directory }
+        Self { pages, clock, provider, client, directory }
     }
 
     /// Returns a client whose service account is of this issuer, and an enabled user `ada`.
@@ -326,6 +326,18 @@ async fn a_refused_token_is_replaced_and_the_fault_names_the_right() {
     assert_eq!(bench.asked(&url("ada")), 2);
     assert_eq!(bench.asked(TOKENS), 3, "the third one is for the control request");
     assert!(bench.client.fault().unwrap().contains("`view-users`"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_renewed_credential_is_sent_within_a_minute() {
+    let keys = "token_file = 'secret', control_user = 'own'";
+    let bench = Bench::new("okta", "https://a.example/oauth2/default", keys);
+    bench.facts("ada").await;
+    assert_eq!(bench.pages.last_authorization().unwrap(), "SSWS s3cret");
+    std::fs::write(bench.directory.path().join("secret"), "renewed\n").unwrap();
+    bench.pass(61);
+    bench.facts("bob").await;
+    assert_eq!(bench.pages.last_authorization().unwrap(), "SSWS renewed");
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,5 +1,5 @@
-//! The options for logging in to PostgreSQL: those of the URL, and a user and a password that may
-//! change while the node runs. Each new connection reads both files again.
+//! The options for logging in to PostgreSQL: those of the URL, and a user, a password and certificates
+//! that may change while the node runs. Each new connection reads these files again.
 
 use std::{
     io,
@@ -12,10 +12,12 @@ use std::{
     time::Duration,
 };
 
-use exequatur_core::database_url::{DatabaseHost, DatabaseUrl, DatabaseUrlError};
+use exequatur_core::{
+    database_url::{DatabaseHost, DatabaseUrl, DatabaseUrlError},
+    user_text,
+};
 use exequatur_platform::{
     error_chain::with_causes,
-    net::certificate::pair::KEY_BYTES_MAX,
     private_file::{self, PrivateFileError},
     sync::lock,
 };
@@ -25,6 +27,7 @@ use sqlx::{
 };
 use zeroize::Zeroizing;
 
+use super::tls_files::{TlsContent, TlsFiles};
 use crate::{LoginFiles, OpenError};
 
 /// The maximum size of a file with a credential. Tokens of cloud providers have about 1,000 bytes.
@@ -39,6 +42,7 @@ pub(super) struct Login {
     pub(super) hosts: Vec<Host>,
     pub(super) connect_timeout: Option<Duration>,
     files: LoginFiles,
+    tls: TlsFiles,
     /// The credentials that were last read.
     last: Mutex<Credentials>,
     /// True if the last attempt to read the files failed.
@@ -54,34 +58,33 @@ pub(super) struct Host {
     pub(super) place: DatabaseHost,
 }
 
-/// The content of the [`LoginFiles`].
+/// The content of the [`LoginFiles`] and the [`TlsFiles`].
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Credentials {
     user: Option<Zeroizing<String>>,
     password: Option<Zeroizing<String>>,
+    tls: TlsContent,
 }
 
 impl Login {
     /// Reads the URL and the files.
     pub(super) async fn new(url: &str, files: &LoginFiles) -> Result<Self, OpenError> {
         let url = DatabaseUrl::parse(url, files.user.is_some()).map_err(OpenError::Url)?;
-        // The driver would read this file whatever its permissions are.
-        if let Some(key) = url.parameter("sslkey") {
-            drop(private_file::read_async(Path::new(key), 1, KEY_BYTES_MAX).await?);
-        }
+        let hosts = Host::all(&url).map_err(OpenError::Url)?;
+        let tls = TlsFiles::new(&url, hosts.iter().map(|host| host.options.get_ssl_mode()));
         Ok(Self {
-            hosts: Host::all(&url).map_err(OpenError::Url)?,
+            hosts,
             connect_timeout: url.connect_timeout,
             files: files.clone(),
-            last: Mutex::new(Credentials::read(files).await?),
+            last: Mutex::new(Credentials::read(files, &tls).await?),
+            tls,
             is_unreadable: AtomicBool::new(false),
         })
     }
 
-    /// Reads the user and the password again. If one of the files cannot be read, the last pair
-    /// remains in use.
+    /// Reads the files again. If one of them cannot be read, the last content of all remains in use.
     pub(super) async fn credentials(&self) -> Credentials {
-        let read = Credentials::read(&self.files).await;
+        let read = Credentials::read(&self.files, &self.tls).await;
         let was_unreadable = self.is_unreadable.swap(read.is_err(), Ordering::Relaxed);
         let mut last = lock(&self.last);
         match read {
@@ -158,12 +161,16 @@ impl Host {
 }
 
 impl Credentials {
-    /// Reads both files. While they are being replaced, the pair may be mixed. The server then
-    /// refuses one login, and the next one has the new pair.
-    async fn read(files: &LoginFiles) -> Result<Self, OpenError> {
+    /// Reads the files. While they are being replaced, a pair may be mixed. One login then fails, and the
+    /// next one has the new pair.
+    async fn read(files: &LoginFiles, tls: &TlsFiles) -> Result<Self, OpenError> {
         let user = read_line(files.user.as_deref()).await.map_err(OpenError::UserFile)?;
         let password = read_line(files.password.as_deref()).await;
-        Ok(Self { user, password: password.map_err(OpenError::PasswordFile)? })
+        Ok(Self {
+            user,
+            password: password.map_err(OpenError::PasswordFile)?,
+            tls: tls.read().await?,
+        })
     }
 
     /// Adds the credentials to the options of a host.
@@ -174,15 +181,17 @@ impl Credentials {
         if let Some(password) = &self.password {
             options = options.password(password);
         }
-        options
+        self.tls.add_to(options)
     }
 }
 
 async fn read_line(file: Option<&Path>) -> Result<Option<Zeroizing<String>>, PrivateFileError> {
     let Some(file) = file else { return Ok(None) };
     let bytes = private_file::read_async(file, 1, CREDENTIAL_BYTES_MAX).await?;
-    let text = std::str::from_utf8(&bytes)
+    let text = user_text::decode(&bytes)
+        .map(Zeroizing::new)
         .map_err(|error| PrivateFileError::from_io(file, "read", io::Error::other(error)))?;
+    // A password may begin or end with a space.
     Ok(Some(Zeroizing::new(text.trim_end_matches(['\r', '\n']).to_owned())))
 }
 

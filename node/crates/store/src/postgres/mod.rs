@@ -20,8 +20,10 @@ mod founding_lock;
 mod login;
 mod open;
 mod pool;
+mod presence;
 mod route;
 mod session;
+mod tls_files;
 
 use exequatur_audit::Frontier;
 use sqlx::{AssertSqlSafe, Connection as _, FromRow, Postgres, SqlSafeStr, postgres::PgRow};

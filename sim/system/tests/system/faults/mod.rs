@@ -14,6 +14,7 @@ mod metrics;
 mod program;
 mod provider;
 mod pseudonyms;
+mod renewed_files;
 mod rotation;
 mod secrets;
 mod silent_library;

@@ -3,7 +3,7 @@
 
 use std::{fs, process::Command};
 
-use exequatur_lab::harness::softhsm::{MODULE, SLOT, SoftHsm, faulty_module};
+use exequatur_lab::harness::softhsm::{MODULE, PIN, SLOT, SoftHsm, faulty_module};
 use exequatur_testkit::{Lab, audit::Log, http::HttpRequest, region::Variation};
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -139,6 +139,21 @@ mod long {
         });
         assert!(!issues());
         node.signal(Signal::HUP);
+        wait_until("a token", issues);
+    }
+
+    #[test]
+    fn each_login_has_the_pin_that_the_file_has_then() {
+        let (lab, hsm) = faulty_lab();
+        let node = program::run(&lab, command(&lab, "run"));
+        hsm.write_pin("another-pin");
+        fs::write(hsm.path(FAULTS), "C_Sign return=CKR_DEVICE_ERROR until=C_Initialize").unwrap();
+        let issues = || lab.send(&exchange(&lab)).status == 200;
+        wait_until("a refused PIN", || {
+            assert!(!issues());
+            node.log().contains("C_Login: CKR_PIN_INCORRECT")
+        });
+        hsm.write_pin(PIN);
         wait_until("a token", issues);
     }
 

@@ -1,5 +1,6 @@
 //! The key store in AWS KMS, before a KMS in this process.
 
+mod authorities;
 mod fake;
 
 use std::{
