@@ -4,11 +4,13 @@
 //! The [`Sealer`] anchors this node's log. Its [`GrowthProver`] decides which tree may be signed.
 
 mod command;
+mod error;
 mod growth;
 mod sealer;
 
-pub(crate) use self::command::sign_anchor;
+pub(crate) use self::{command::sign_anchor, error::require_anchored};
 pub use self::{
+    error::AnchorError,
     growth::{GrowthError, GrowthProver},
     sealer::{Sealer, SealerParts},
 };

@@ -8,13 +8,10 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use exequatur_audit::{Continuity, Growth};
-use exequatur_consensus::{
-    consensus::{Answer, Consensus, ProposeError},
-    identity::LedgerSignError,
-};
+use exequatur_consensus::consensus::Consensus;
 use exequatur_core::fixed::FixedBytes;
 use exequatur_issuance::{audit::AuditLog, keyring::Signers};
-use exequatur_ledger::{LedgerId, LogName, Objection, Outcome, Rejection, TreeHead};
+use exequatur_ledger::{LedgerId, LogName, TreeHead};
 use exequatur_platform::{
     clock::{Clock, next_tick},
     failpoint,
@@ -22,7 +19,7 @@ use exequatur_platform::{
 use exequatur_store::{Head, LogId, Store, StoreError};
 use tokio::time::{timeout, timeout_at};
 
-use super::{GrowthError, GrowthProver, sign_anchor};
+use super::{AnchorError, GrowthError, GrowthProver, require_anchored, sign_anchor};
 
 /// The maximum time that a record waits for its anchor while the federation responds.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -57,16 +54,8 @@ pub struct Sealer {
 /// The reason why an attempt created no anchor.
 #[derive(Debug, thiserror::Error)]
 enum SealError {
-    #[error("there is no audit key: create one with `exequatur keys rotate audit`")]
-    NoKey,
-    #[error("the ledger rejected the anchor: {0}")]
-    Refused(Objection),
-    #[error("the leader rejected the anchor: {0}")]
-    Rejected(Rejection),
     #[error(transparent)]
-    Proposal(#[from] ProposeError),
-    #[error(transparent)]
-    Sign(#[from] LedgerSignError),
+    Anchor(#[from] AnchorError),
     #[error(transparent)]
     Growth(#[from] GrowthError),
 }
@@ -145,29 +134,15 @@ impl Sealer {
         &mut self,
         ledger: LedgerId,
         Growth { edge, proof }: Growth,
-    ) -> Result<(), SealError> {
+    ) -> Result<(), AnchorError> {
         let head = TreeHead { size: edge.size(), root: FixedBytes(edge.root()) };
         let command = sign_anchor(&self.parts.signers, ledger, self.name, head, proof).await?;
-        let command = command.ok_or(SealError::NoKey)?;
-        match self.parts.consensus.propose(command).await? {
-            // The ledger refuses a head that does not continue the last anchor. Then this node has
-            // not yet applied an anchor. If the anchor is its own, the next proof starts there. If
-            // the anchor belongs to another log with this number, the log is halted.
-            Answer::Decided { outcome: Outcome::Refused(objection), .. } => {
-                Err(SealError::Refused(objection))
-            }
-            Answer::Decided { .. } => {
-                failpoint!("audit-anchored");
-                self.tried = edge.size();
-                // The next proof starts at the anchor that this node has applied, so that must be
-                // the new one.
-                self.reach(edge.size()).await;
-                Ok(())
-            }
-            // The leader makes the same check before it writes, so that case usually ends here, with
-            // "the proof does not verify": after a restart, or after a proposal without an answer.
-            Answer::Rejected(rejection) => Err(SealError::Rejected(rejection)),
-        }
+        require_anchored(&self.parts.consensus.propose(command.ok_or(AnchorError::NoKey)?).await?)?;
+        failpoint!("audit-anchored");
+        self.tried = edge.size();
+        // The next proof starts at the anchor that this node has applied, so that must be the new one.
+        self.reach(edge.size()).await;
+        Ok(())
     }
 
     /// Waits until this node has applied an anchor of at least this size.

@@ -56,6 +56,7 @@ impl From<DestinationError> for BucketReadError {
             ) => Self::Remote(with_causes(&error)),
             DestinationError::Credentials(_)
             | DestinationError::Egress(_)
+            | DestinationError::NoHardLinks { .. }
             | DestinationError::NoFolder(_) => Self::Local(with_causes(&error)),
         }
     }

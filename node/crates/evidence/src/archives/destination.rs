@@ -66,6 +66,11 @@ pub(super) enum DestinationError {
         next_step(*status, code.as_deref())
     )]
     Refused { path: String, status: u16, code: Option<String> },
+    #[error(
+        "cannot create `{path}`, because the folder's file system has no hard links, which keep one machine \
+         from replacing another's file: use one that has them, such as NFS, or a bucket"
+    )]
+    NoHardLinks { path: String },
     #[error("cannot use `{path}`: {reason}")]
     Failed { path: String, reason: String },
 }
@@ -245,6 +250,9 @@ impl Destination {
         match self.put(path, file, PutMode::Create).await {
             Ok(()) => Ok(true),
             Err(Error::AlreadyExists { .. }) => Ok(false),
+            Err(error) if self.server.is_none() && lacks_hard_links(&error) => {
+                Err(DestinationError::NoHardLinks { path: path.to_owned() })
+            }
             Err(error) => Err(failed(path, &error)),
         }
     }
@@ -372,8 +380,19 @@ fn failed(path: &str, error: &(dyn StdError + 'static)) -> DestinationError {
         return DestinationError::Failed { path, reason };
     }
     // The outer errors repeat the URL, and the time that the request took.
-    let text = causes().last().map_or_else(|| with_causes(error), ToString::to_string);
+    let text = causes().last().map_or_else(|| with_causes(error), with_causes);
     DestinationError::Failed { path, reason: sanitise(&text) }
+}
+
+/// Returns whether a file could not be created because `link(2)` is not supported. Linux says that with
+/// `EOPNOTSUPP` for a share, and with `EPERM` for FAT and some FUSE file systems.
+fn lacks_hard_links(error: &(dyn StdError + 'static)) -> bool {
+    const EPERM: i32 = 1;
+    successors(Some(error), |&cause| cause.source())
+        .filter_map(|cause| cause.downcast_ref::<std::io::Error>())
+        .any(|cause| {
+            cause.kind() == std::io::ErrorKind::Unsupported || cause.raw_os_error() == Some(EPERM)
+        })
 }
 
 /// Returns the text of the first element of this name in a response of S3.

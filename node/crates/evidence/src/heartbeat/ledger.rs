@@ -5,24 +5,19 @@ use std::{
     sync::Arc,
 };
 
-use exequatur_consensus::{
-    consensus::{Answer, Consensus, ProposeError},
-    identity::LedgerSignError,
-};
+use exequatur_consensus::consensus::Consensus;
 use exequatur_core::{
     fixed::FixedBytes,
     time::{Ttl, UnixTime},
 };
 use exequatur_issuance::keyring::Signers;
-use exequatur_ledger::{
-    Bearer, FinalHead, Ledger, LogName, Objection, Outcome, Rejection, TreeHead,
-};
+use exequatur_ledger::{Bearer, FinalHead, Ledger, LogName, TreeHead};
 use exequatur_platform::clock::Clock;
 use exequatur_store::{Head, LogId};
 use futures_util::future::BoxFuture;
 
 use crate::{
-    anchors::sign_anchor,
+    anchors::{AnchorError, require_anchored, sign_anchor},
     key_history::{KeyHistory, KeyHistoryError, KeyHistoryKeeper},
 };
 
@@ -85,26 +80,6 @@ impl LedgerLogs {
     }
 }
 
-/// The reason why a head was not anchored.
-#[derive(Debug, thiserror::Error)]
-pub enum AnchorError {
-    /// The node has no ledger yet, or no audit key.
-    #[error("there is no audit key: create one with `exequatur keys rotate audit`")]
-    NoKey,
-    /// The ledger has refused the command.
-    #[error("the ledger rejected the anchor: {0}")]
-    Refused(Objection),
-    /// The leader has refused the command.
-    #[error("the leader rejected the anchor: {0}")]
-    Rejected(Rejection),
-    /// The command got no answer.
-    #[error(transparent)]
-    Proposal(#[from] ProposeError),
-    /// The key store has failed.
-    #[error(transparent)]
-    Sign(#[from] LedgerSignError),
-}
-
 /// The ledger of a running node.
 pub struct NodeLedger {
     /// Raft.
@@ -146,13 +121,7 @@ impl RegionLedger for NodeLedger {
             let ledger = self.consensus.ledger().id().ok_or(AnchorError::NoKey)?;
             let head = TreeHead { size: head.size, root: FixedBytes(head.root) };
             let command = sign_anchor(&self.signers, ledger, self.name(log), head, proof).await?;
-            match self.consensus.propose(command.ok_or(AnchorError::NoKey)?).await? {
-                Answer::Decided { outcome: Outcome::Refused(objection), .. } => {
-                    Err(AnchorError::Refused(objection))
-                }
-                Answer::Decided { .. } => Ok(()),
-                Answer::Rejected(rejection) => Err(AnchorError::Rejected(rejection)),
-            }
+            require_anchored(&self.consensus.propose(command.ok_or(AnchorError::NoKey)?).await?)
         })
     }
 

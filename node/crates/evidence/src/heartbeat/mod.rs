@@ -22,7 +22,8 @@ use exequatur_platform::{
 use exequatur_store::{Head, LogId, Note, NoteChange, NoteKind, Store, StoreError};
 use tokio::time::{Instant, sleep, sleep_until};
 
-pub use self::ledger::{AnchorError, LedgerLogs, NodeLedger, RegionLedger, last_checkpoint};
+pub use self::ledger::{LedgerLogs, NodeLedger, RegionLedger, last_checkpoint};
+use crate::anchors::AnchorError;
 use crate::{
     checkpoints::restore_last_checkpoint,
     key_history::{KeyHistory, KeyHistoryError},

@@ -14,7 +14,8 @@ use exequatur_core::{
     time::UnixTime,
 };
 use exequatur_evidence::{
-    heartbeat::{AnchorError, LedgerLogs, RegionLedger, last_checkpoint},
+    anchors::AnchorError,
+    heartbeat::{LedgerLogs, RegionLedger, last_checkpoint},
     key_history::{KeyHistory, KeyHistoryError},
 };
 use exequatur_issuance::audit::{Federation, OutboxRow};
