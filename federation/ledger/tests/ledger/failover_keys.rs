@@ -198,7 +198,7 @@ fn a_second_evacuation_takes_the_next_key() {
 #[test]
 fn a_duty_that_ends_without_a_return_has_no_overlap() {
     let ends: [&dyn Fn(&mut World); 2] = [&|world| hand_over(world, 3), &|world| {
-        take(world, 1, set(1, RegionState::Evacuated, None))
+        take(world, 1, set(1, RegionState::Evacuated, None));
     }];
     for end in ends {
         let mut world = world();

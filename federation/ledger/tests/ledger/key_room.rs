@@ -52,9 +52,13 @@ fn a_rule_of_the_next_level_waits_until_that_level_is_in_force() {
     let levels = LevelRange { lowest: 1, highest: TEST_LEVEL };
     let ticket = signed_ticket(NodeDescription { levels, ..description(1, 0) });
     world.propose(1, Command::Join(Join { ticket }));
-    assert_eq!(world.propose(1, next()), refused(Objection::TableFull));
-    let raise = Command::RaiseLevel(RaiseLevel { level: TEST_LEVEL });
-    assert_eq!(world.propose(1, raise), Outcome::Applied);
+    for level in 1..TEST_LEVEL {
+        let early = world.make_at_level(1, level, next());
+        assert_eq!(world.apply(&early), refused(Objection::TableFull));
+        let raise =
+            world.make_at_level(1, level, Command::RaiseLevel(RaiseLevel { level: level + 1 }));
+        assert_eq!(world.apply(&raise), Outcome::Applied);
+    }
 
     assert!(!usage(&world).is_high());
     assert_eq!(world.ledger.check_room_for_key(region(1), KeyPurpose::Audit), Ok(()));

@@ -247,18 +247,19 @@ fn a_snapshot_of_another_federation_or_level_is_refused_by_name() {
         SnapshotError::Envelope(EnvelopeError::Truncated)
     );
     let mut raised = World::new(1, 1);
-    let levels = exequatur_ledger::membership::LevelRange { lowest: 1, highest: 3 };
+    let unknown = exequatur_ledger::membership::TEST_LEVEL + 1;
+    let levels = exequatur_ledger::membership::LevelRange { lowest: 1, highest: unknown };
     let knows =
         exequatur_ledger::membership::NodeDescription { levels, ..super::world::description(1, 0) };
     let ticket = super::world::signed_ticket(knows);
     raised.propose(1, Command::Join(exequatur_ledger::Join { ticket }));
-    let raise = exequatur_ledger::RaiseLevel { level: 2 };
-    raised.propose(1, Command::RaiseLevel(raise));
-    let raise = exequatur_ledger::RaiseLevel { level: 3 };
-    let unknown = raised.make_at_level(1, 2, Command::RaiseLevel(raise));
-    raised.apply(&unknown);
+    for level in 1..unknown {
+        let raise = exequatur_ledger::RaiseLevel { level: level + 1 };
+        let proposal = raised.make_at_level(1, level, Command::RaiseLevel(raise));
+        raised.apply(&proposal);
+    }
     let error = Ledger::restore(&raised.snapshot(), raised.ledger.genesis()).unwrap_err();
-    assert_eq!(error, SnapshotError::Level { got: 3 });
+    assert_eq!(error, SnapshotError::Level { got: unknown });
     assert!(error.to_string().contains("upgrade"));
 }
 

@@ -30,7 +30,7 @@ fn diverged_node_stops_and_the_others_continue() {
         region: RegionNumber::new(1).unwrap(),
         node: NodeId::new(1).unwrap(),
         serial: 1,
-        level: 1,
+        level: ledger.level(),
         proposed_at: UnixTime::from_seconds(1),
     };
     let only_here = Proposal { header, command: Command::Tick(Tick {}), signature: None };

@@ -16,7 +16,7 @@ mod page;
 use std::{collections::BTreeSet, fs};
 
 use exequatur_lab::cluster::{TestLab, wait_until};
-use exequatur_ledger::KEYS_PER_REGION_MAX;
+use exequatur_ledger::{KEYS_PER_REGION_MAX, membership::TEST_LEVEL};
 use exequatur_testkit::wait::retry;
 
 use self::{
@@ -55,7 +55,8 @@ fn a_federation_is_updated_by_the_page_while_it_serves() {
 
     // The region with the stand-in and the receiver of the border still run the old release.
     update.restart_eu(page::UPDATE);
-    let refusal = update.lab().sites[EU].exequatur(&["node", "raise-level", "2"]).refused(3);
+    let raise = ["node", "raise-level", &TEST_LEVEL.to_string()];
+    let refusal = update.lab().sites[EU].exequatur(&raise).refused(3);
     assert_quoted(&refusal, "not every node supports feature level 2");
     update.while_us_is_evacuated(|_| ());
     update.assert_releases_work_together("first");
@@ -77,7 +78,9 @@ fn a_federation_is_updated_by_the_page_while_it_serves() {
     update.run(page::RAISE_LEVEL, AP);
     for machine in update.lab().running() {
         let node = &update.lab().sites[machine].node;
-        wait_until("level 2", || node.status().is_ok_and(|status| status["level"] == 2));
+        wait_until("the next level", || {
+            node.status().is_ok_and(|status| status["level"] == TEST_LEVEL)
+        });
     }
     update.assert_key_limit(2 * KEYS_PER_REGION_MAX);
     update.assert_no_way_back();
@@ -180,7 +183,10 @@ impl Update {
     fn watch(&mut self) {
         for region in [EU, US, AP] {
             let output = self.run(page::WATCH, region);
-            assert!(output.contains("`exequatur node raise-level 2`"), "{output}");
+            assert!(
+                output.contains(&format!("`exequatur node raise-level {TEST_LEVEL}`")),
+                "{output}"
+            );
         }
     }
 

@@ -11,6 +11,7 @@ use exequatur_lab::{
     },
     recipe::replaced,
 };
+use exequatur_ledger::membership::TEST_LEVEL;
 use exequatur_testkit::wait::retry;
 
 /// A block of commands: the beginning of its heading, and its place among the blocks under that heading.
@@ -40,7 +41,12 @@ pub(super) fn block_count() -> usize {
 #[track_caller]
 pub(super) fn assert_quoted(output: &str, text: &str) {
     assert!(UPDATE_PAGE.contains(&format!("`{text}`")), "the page does not quote `{text}`");
-    assert!(output.contains(text), "`{text}` is not in: {output}");
+    assert!(output.contains(&with_test_level(text)), "`{text}` is not in: {output}");
+}
+
+/// The page leads to level 2, and the release that the test plays has a level of its own.
+fn with_test_level(text: &str) -> String {
+    text.replace("level 2", &format!("level {TEST_LEVEL}"))
 }
 
 impl Block {
@@ -50,7 +56,7 @@ impl Block {
         let section = sections.find(|text| text.starts_with(heading)).unwrap();
         let block = section.split("```sh\n").nth(place + 1).unwrap();
         let (commands, _) = block.split_once("```").unwrap();
-        let commands = commands.replace("\\\n", "");
+        let commands = with_test_level(commands).replace("\\\n", "");
         commands.trim().lines().map(|line| line.trim().to_owned()).collect()
     }
 
