@@ -141,7 +141,9 @@ impl Connection {
         ];
         let mut text = String::new();
         for (name, value) in options {
-            text.extend(value.map(|value| format!(" --{name} {}", shell_word(&value))));
+            text.extend(
+                value.map(|value| format!(" --{name} {}", exequatur_core::shell::word(&value))),
+            );
         }
         text
     }
@@ -261,14 +263,6 @@ impl Change {
 pub(crate) fn node_id(text: &str) -> Result<NodeId, String> {
     let none = || "a node id is 16 hexadecimal digits in lower case, and not 0".to_owned();
     NodeId::from_hex(text).ok_or_else(none)
-}
-
-/// Quotes a text for a shell, if it needs that.
-fn shell_word(text: &str) -> String {
-    if text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:".contains(c)) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 /// Reads the name of a region.

@@ -2,7 +2,7 @@
 //!
 //! An operator pastes such a command, and somebody else may have chosen the value: a team names its clients.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, path::Path};
 
 /// `value` as one word of a POSIX shell, in quotation marks only if it needs them.
 ///
@@ -11,6 +11,12 @@ use std::borrow::Cow;
 pub fn word(value: &str) -> String {
     let printable = value.replace(char::is_control, "\u{fffd}");
     shlex::try_quote(&printable).map_or_else(|_nul| String::new(), Cow::into_owned)
+}
+
+/// A path as one [`word`].
+#[must_use]
+pub fn path(path: &Path) -> String {
+    word(&path.to_string_lossy())
 }
 
 #[cfg(test)]

@@ -90,6 +90,9 @@ pub(crate) struct Rollback {
     /// Also make the changes that the plan lists under "cannot be undone".
     #[arg(long)]
     allow_irreversible: bool,
+    /// Changes nothing, because a rollback never asks. Scripts can pass it as to `apply`.
+    #[arg(long = "yes")]
+    _yes: bool,
     /// The reason, for the history and the audit log.
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,

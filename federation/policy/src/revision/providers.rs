@@ -170,7 +170,9 @@ impl ProviderHistory {
                     scope.doubts.insert(format!(
                         "`{}` may have replaced the provider `{}`. If the person was its user, add \
                          --issuer {}",
-                        latest.name, provider.name, provider.issuer
+                        latest.name,
+                        provider.name,
+                        exequatur_core::shell::word(&provider.issuer)
                     ));
                 }
             }

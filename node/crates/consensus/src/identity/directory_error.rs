@@ -25,7 +25,7 @@ pub enum DirectoryError {
         path.display(), other.display()
     )]
     Exchange { path: PathBuf, other: PathBuf, source: io::Error },
-    #[error("`{}` is open to others (mode {mode:04o}): run `chmod 700 {}`", path.display(), path.display())]
+    #[error("`{}` is open to others (mode {mode:04o}): run `chmod 700 {}`", path.display(), exequatur_core::shell::path(path))]
     Exposed { path: PathBuf, mode: u32 },
     #[error(transparent)]
     File(#[from] PrivateFileError),

@@ -43,9 +43,10 @@ pub enum FileAccessError {
     Root { path: PathBuf, owner: String },
 }
 
-/// Returns a user as `sudo` takes it. A number needs a mark, which a shell would read as a comment.
+/// Returns a user as `sudo` takes it. A number needs a mark.
 fn sudo_user(user: &str) -> String {
-    if user.parse::<u32>().is_ok() { format!("'#{user}'") } else { user.to_owned() }
+    let mark = if user.parse::<u32>().is_ok() { "#" } else { "" };
+    exequatur_core::shell::word(&format!("{mark}{user}"))
 }
 
 /// Refuses root on a machine whose node has another user. Call this before the key store, the database or

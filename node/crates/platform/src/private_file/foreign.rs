@@ -1,6 +1,7 @@
 //! Finds all files that this process may not use because they belong to another user, so that one
 //! message names all of them.
 
+use exequatur_core::shell;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt, fs,
@@ -109,11 +110,11 @@ impl fmt::Display for ForeignFiles {
         let writable = files.iter().filter(|(path, found)| {
             !found.read_only && is_alone(path) && !holds_configuration(path)
         });
-        let writable: Vec<String> = writable.map(|(path, _)| path.display().to_string()).collect();
+        let writable: Vec<String> = writable.map(|(path, _)| shell::path(path)).collect();
         let whole: Vec<String> = directories
             .iter()
             .filter(|path| !holds_configuration(path))
-            .map(|path| path.display().to_string())
+            .map(|path| shell::path(path))
             .collect();
         let commands = [("chown", writable), ("chown -R", whole)].into_iter();
         let commands: Vec<String> = commands

@@ -1,5 +1,6 @@
 //! The rule for files with secrets: which owners and modes are accepted, and how to correct others.
 
+use exequatur_core::shell;
 use std::{
     fmt,
     fs::{self, File, Metadata},
@@ -84,7 +85,7 @@ impl Ownership {
 
     /// Returns the command or setting that makes the file private and readable for this process.
     pub(super) fn remedy(self, path: &Path) -> String {
-        let path = path.display();
+        let path = shell::path(path);
         let user = self.user;
         if self.read_only {
             SET_AT_MOUNT.to_owned()
@@ -107,7 +108,7 @@ impl Ownership {
         }
         let owner = User(self.owner);
         let user = self.user;
-        format!("run `chown {user} {}` as root, or run this command as {owner}", path.display())
+        format!("run `chown {user} {}` as root, or run this command as {owner}", shell::path(path))
     }
 }
 

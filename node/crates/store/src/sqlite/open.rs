@@ -308,6 +308,7 @@ fn protect(path: &Path) {
             tracing::warn!(%file, "other users could read the database: its mode is now 0600");
         }
         Err(error) => {
+            let file = exequatur_core::shell::path(path);
             tracing::warn!(%error, "other users can read the database: run `chmod 600 {file}`");
         }
     }
