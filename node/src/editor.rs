@@ -16,7 +16,7 @@ use exequatur_server::admin::revisions::ApplyRevision;
 use crate::{
     CliError, Exit,
     connection::Connection,
-    files::{compile, format_findings, install, read},
+    files::{compile, install, read, refuse},
     in_force::{RevisionInForce, Rules, RulesArguments},
     init::lock,
     plan::source,
@@ -102,10 +102,9 @@ impl Edit {
             None => sources.region.text.clone_from(&self.text),
         }
         let changed = compile(Sources { files: Some(files), ..sources })?;
-        let conflicts = changed.compiled.new_conflicts(&configured.compiled);
-        if !conflicts.is_empty() {
-            return Err(CliError::new(Exit::Local, format_findings(&conflicts)));
-        }
+        // The node knows the feature level, and judges what depends on it.
+        refuse(&changed.compiled.objections_to_replacing(&configured.compiled, false))?;
+        refuse(&changed.compiled.new_conflicts(&configured.compiled))?;
         Succession { old: &configured.compiled, new: &changed.compiled }
             .check_breaches()
             .map_err(|refusal| CliError::new(Exit::Refused, refusal))?;

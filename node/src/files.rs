@@ -234,6 +234,14 @@ pub fn compile(sources: Sources) -> Result<LoadedConfig, CliError> {
     sources.compile().map_err(|findings| CliError::new(Exit::Local, format_findings(&findings)))
 }
 
+/// Fails with these errors of files that compile, if there are any.
+pub(super) fn refuse(errors: &[Diagnostic]) -> Result<(), CliError> {
+    if errors.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::new(Exit::Local, format_findings(errors)))
+}
+
 /// Compiles the files for a node.
 ///
 /// # Errors
@@ -293,7 +301,7 @@ pub fn parent(path: &Path) -> PathBuf {
 
 /// Replaces a configuration file at once, or creates it. It keeps its owner and its permissions.
 pub(super) fn install(path: &Path, text: &str) -> io::Result<()> {
-    if fs::read_to_string(path).is_ok_and(|present| present == text) {
+    if read_text(path).is_ok_and(|present| present == text) {
         return Ok(());
     }
     // The rename must replace the target of a symbolic link, and not the link.

@@ -20,7 +20,7 @@ use exequatur_membership::{
     FoundingGuard, InitialiseError, InitialisedIdentity, Joining, LoadedConfig,
     check_unused_ledger, has_database, node_id,
 };
-use exequatur_platform::{error_chain::with_causes, seams::Seams};
+use exequatur_platform::{error_chain::with_causes, seams::Seams, user_file::UserFile};
 use exequatur_policy::{config::KeyStoreSettings, revision::Succession};
 use exequatur_server::node::Host;
 use exequatur_verify::jose::Algorithm;
@@ -170,6 +170,7 @@ impl Init {
             check_unused_ledger(&configured)?;
             // Only a new region makes its files a revision without an apply.
             if SavedRevision::read(&configured.state).is_none() {
+                crate::files::refuse(&configured.compiled.objections)?;
                 Succession::check_first_breaches(&configured.compiled)
                     .map_err(|refusal| CliError::new(Exit::Refused, refusal))?;
             }
@@ -389,7 +390,9 @@ impl Request {
 /// could leave files that do not fit together, so each takes the
 /// lock before it reads any file.
 pub(super) fn lock(region_file: &Path) -> Result<File, CliError> {
-    let file = File::open(region_file).map_err(|error| unreadable(region_file, &error))?;
+    let file = UserFile::open_regular(region_file)
+        .map_err(|error| unreadable(region_file, &error))?
+        .into_file();
     if matches!(file.try_lock(), Err(TryLockError::WouldBlock)) {
         let path = region_file.display();
         let text = format!(

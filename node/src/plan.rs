@@ -28,7 +28,7 @@ use super::{
     CliError, Exit, Files, Output,
     config::check_on_node,
     connection::Connection,
-    files::{CheckedFiles, compile, read},
+    files::{CheckedFiles, compile, read, refuse},
     review::{write_irreversible, write_keys, write_text},
 };
 
@@ -117,6 +117,7 @@ impl Plan {
             let old = Files::new(old.clone()).sources(read(old)?, new.federation.clone());
             let old = compile(old)?.compiled;
             let new = compile(new)?.compiled;
+            refuse(&new.objections_to_replacing(&old, true))?;
             // `apply` refuses these changes, so a pipeline must not let them pass.
             let checked =
                 new.policy.check_provider_subjects(&old.policy, SystemClock::start().now());
@@ -171,8 +172,9 @@ fn check_without_node(
     must_compare: bool,
     output: &mut Output<'_>,
 ) -> Result<(), CliError> {
-    let warnings: Vec<String> =
-        check_on_node(&files.read()?)?.iter().map(ToString::to_string).collect();
+    let sources = files.read()?;
+    refuse(&compile(sources.clone())?.compiled.objections)?;
+    let warnings: Vec<String> = check_on_node(&sources)?.iter().map(ToString::to_string).collect();
     output.result(&json!({ "warnings": warnings }), |out| {
         warnings.iter().try_for_each(|warning| writeln!(out, "{warning}\n"))?;
         writeln!(out, "the files, the key store and the database pass the checks of a start")

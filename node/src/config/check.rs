@@ -13,7 +13,6 @@ use exequatur_policy::{
     agreement::Terms,
     config::{CompiledConfig, Diagnostic, Severity, ValueFinding, locate},
     region_policy::RegionPolicy,
-    residency::ITEMS_MAX,
 };
 use exequatur_server::{
     machine_check::check_machine,
@@ -98,23 +97,18 @@ impl<'a> From<ListCapacity<'a>> for Capacity<'a> {
 
 impl fmt::Display for Capacity<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { resource, claim, line, values, value_bytes, key, limit, kind, items_max } = self;
+        let Self { resource, claim, line, values, value_bytes, key, limit, kind, .. } = self;
         let what = match *value_bytes {
             GUID_BYTES => "GUIDs".to_owned(),
             bytes => format!("values of {bytes} bytes"),
         };
-        write!(f, "`{resource}`: {values} {what} fit into `{claim}`; a user with more ")?;
+        write!(
+            f,
+            "`{resource}`: {values} {what} fit into `{claim}`; a user with more is refused "
+        )?;
         match kind {
-            ListLimit::Items => {
-                write!(f, "loses the claim ({key} = {limit} of the rule in line {line})")
-            }
-            ListLimit::TokenBytes if *items_max == ITEMS_MAX => {
-                write!(f, "is refused ({key} = {limit})")
-            }
-            ListLimit::TokenBytes => write!(
-                f,
-                "is refused ({key} = {limit}), and with more than {items_max} loses the claim instead"
-            ),
+            ListLimit::Items => write!(f, "({key} = {limit} of the rule in line {line})"),
+            ListLimit::TokenBytes => write!(f, "({key} = {limit})"),
         }
     }
 }

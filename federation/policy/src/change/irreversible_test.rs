@@ -48,6 +48,7 @@ const REVERSIBLE: &str = "
     client.route.resource client.route.roles client.route.scopes client.route.service
     client.route.exchange region.gateway region.gateway.address region.gateway.forwarded_by
     resource.azp resource.token_bytes_max resource.clients teams teams.folder teams.shared_sectors
+    teams.authorization_details teams.claims teams.introspect_in
     client.tenant client.provider_ids condition condition.file condition.id condition.policies
     inbound_border inbound_border.claims inbound_border.from inbound_border.purposes inbound_border.scopes keys keys.access_token
     keys.access_token.algorithm keys.access_token.overlap keys.access_token.rotate_every
@@ -74,6 +75,7 @@ const REVERSIBLE: &str = "
     border.limits.expires border.limits.ttl border.owner border.purposes
     border.resources border.scopes provider.acr provider.acr.from_amr provider.acr.order
     provider.algorithms provider.audience provider.bearer_token_file provider.ca_file
+    claim.members provider.accept provider.home_region.users_cannot_choose
     provider.client_assertion provider.client_assertion.age_max
     provider.client_assertion.audience provider.clock_slack provider.forward_logouts
     provider.home_region provider.identity_assertions provider.introspection

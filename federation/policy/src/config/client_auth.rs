@@ -1,5 +1,6 @@
 //! `auth` of a `[[client]]`: its authentication method, and the files with its keys.
 
+use exequatur_core::user_text;
 use exequatur_verify::jose::{JwkError, JwkSet, VerifiableAlgorithm, sha256};
 use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 use x509_parser::parse_x509_certificate;
@@ -145,7 +146,16 @@ fn certificates(
             report.error(&file.location, message, None);
             None
         }
-        Ok(found) if (1..=max).contains(&found.len()) => Some(found),
+        Ok(found) if (1..=max).contains(&found.len()) => {
+            if let Some(why) = lost_certificate(&file.value, found.len()) {
+                report.objection(
+                    &file.location,
+                    format!("a certificate would be lost: {why}"),
+                    None,
+                );
+            }
+            Some(found)
+        }
         Ok(found) => {
             let message = format!("the file has {} certificates, expected 1 to {max}", found.len());
             report.error(&file.location, message, None);
@@ -159,6 +169,18 @@ fn certificates(
             );
             None
         }
+    }
+}
+
+/// Returns why a PEM file has more certificates than the `found` ones. The others are not added, because a
+/// stored revision must accept the same clients on every node.
+pub(super) fn lost_certificate(text: &str, found: usize) -> Option<String> {
+    match user_text::pem(text.as_bytes()) {
+        Err(error) => Some(error.to_string()),
+        Ok(blocks) => (blocks.matches("-----BEGIN CERTIFICATE-----").count() > found).then(|| {
+            "its `-----BEGIN` does not begin a line. Remove the indent or the byte order mark before it"
+                .to_owned()
+        }),
     }
 }
 

@@ -715,12 +715,12 @@ fn a_token_for_an_exchange_should_not_authenticate_a_client() {
          issuer = \"https://kubernetes.default.svc\"\n[[client]]\nid = \"orders\"\ngrants = []\n\
          auth = {{ provider = \"global\", subject = \"system:serviceaccount:shop:orders\" }}\n"
     );
-    let warns = |text: &str| {
-        let warnings = compiled_with(text, FEDERATION).unwrap().warnings;
-        warnings.iter().any(|found| found.message.contains("could authenticate as `orders`"))
+    let objects = |text: &str| {
+        let objections = compiled_with(text, FEDERATION).unwrap().objections;
+        objections.iter().any(|found| found.message.contains("could authenticate as `orders`"))
     };
-    assert!(!warns(&text));
-    assert!(warns(&text.replace("[\"a\"]", "['https://eu-central.id.example']")));
+    assert!(!objects(&text));
+    assert!(objects(&text.replace("[\"a\"]", "['https://eu-central.id.example']")));
 }
 
 #[test]
@@ -944,16 +944,12 @@ fn a_client_has_other_ids_at_each_provider() {
     let ids = &policy.clients[&ClientId::new("a")].provider_ids;
     assert_eq!(ids.at("global"), Some(&["web".to_owned()][..]));
     assert_eq!(ids.at("us-staff"), Some(&[][..]));
-    let of_every = "`a` may exchange tokens of every provider, if they name a client with one of \
-                    its ids";
     let all = "`a` may exchange every token of";
     for (providers, ids, expected) in [
         ("", "", None),
         ("", "provider_ids = [\"web\"]", None),
         (staff, by_provider, None),
-        (staff, "", Some(of_every)),
-        (staff, "provider_ids = [\"web\"]", Some(of_every)),
-        (staff, "provider_ids = [\"*\"]", Some(all)),
+        ("", "provider_ids = [\"*\"]", Some(all)),
         (staff, "provider_ids = { us-staff = [\"*\"] }", Some(all)),
         ("", "provider_ids = { partner = [\"a\"] }", Some("`partner` is not a provider")),
     ] {
@@ -1300,7 +1296,6 @@ fn a_call_that_no_chain_can_make_is_reported() {
     let scopes = "scopes = { \"a:read\" = [\"b:read\"] }";
     let to = |target: &str| format!("to = \"{target}\"\n{scopes}");
     let b = to("urn:x:b");
-    let bank = "[[resource]]\nid = \"urn:x:bank\"\nscopes = [\"b:read\"]\nsector = \"bank\"";
     for (tables, expected) in [
         (chain(&to("urn:x:c"), ""), "`urn:x:c` is neither a resource of this region nor another"),
         (chain("to = \"urn:x:a\"", ""), "a service does not call itself"),
@@ -1314,7 +1309,6 @@ fn a_call_that_no_chain_can_make_is_reported() {
         (chain(&b, "").replace("[\"a-api\"]", "[\"b-api\"]"), "`b-api` is not a client of this"),
         (chain(&b, "").replace("exchange_as = [\"a-api\"]", ""), "no client may exchange tokens"),
         (chain(&b, "").replace("[\"token-exchange\"]", "[]"), "`a-api` does not have the grant"),
-        (chain(&to("urn:x:bank"), bank), "the caller can read the name that the called service"),
         (row(5), "a chain of calls that begins here is longer than 4"),
     ] {
         let found = complaints(&tables);
@@ -1566,13 +1560,13 @@ fn replaced_key_outlives_the_tokens_it_signed() {
 }
 
 #[test]
-fn overlap_that_slows_rotation_is_a_warning() {
+fn overlap_that_slows_rotation_is_refused() {
     let table =
         |overlap| format!("[keys.access_token]\nrotate_every = \"1h\"\noverlap = \"{overlap}\"");
     assert!(complaints(&table("7h")).is_empty());
-    let warnings = compiled(&table("14h")).warnings;
-    assert_eq!(warnings.len(), 1, "{}", rendered(&warnings));
-    assert!(warnings[0].message.starts_with("keys are replaced every 7200s, and not every 3600s"));
+    let found = compiled(&table("14h")).objections;
+    assert_eq!(found.len(), 1, "{}", rendered(&found));
+    assert!(found[0].message.starts_with("keys are replaced every 7200s, and not every 3600s"));
 }
 
 #[test]
@@ -1725,8 +1719,9 @@ fn findings_about_jobs(provider: &str, auths: &[&str]) -> String {
     let text = format!(
         "{REGION_FILE}[[provider]]\naudience = [\"a\"]\nname = \"global\"\n{provider}\n{clients}"
     );
-    compiled_with(&text, FEDERATION)
-        .map_or_else(|found| rendered(&found), |compiled| rendered(&compiled.warnings))
+    let found = compiled_with(&text, FEDERATION)
+        .map_or_else(|found| found, |compiled| [compiled.objections, compiled.warnings].concat());
+    rendered(&found)
 }
 
 #[test]

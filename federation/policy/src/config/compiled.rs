@@ -9,8 +9,12 @@ use exequatur_core::region::RegionId;
 use exequatur_verify::jose::JwkSet;
 
 use super::{
-    diagnostic::Diagnostic, machine::RevisionLines, named_file::NamedFile, scalar::FileContent,
-    settings::NodeSettings, stand_in::StandInRule,
+    diagnostic::{Diagnostic, Precedents},
+    machine::RevisionLines,
+    named_file::NamedFile,
+    scalar::FileContent,
+    settings::NodeSettings,
+    stand_in::StandInRule,
 };
 use crate::{
     federation::{FederationDocument, RegionDescription},
@@ -45,6 +49,8 @@ pub struct CompiledConfig {
     pub objections: Vec<Diagnostic>,
     /// The errors that hold while the federation is at feature level 1, whose programs cannot read these keys.
     pub keys_of_level_2: Vec<Diagnostic>,
+    /// What [`Self::objections_to_replacing`] compares.
+    pub precedents: Precedents,
     /// The files that the node reads by itself.
     pub files: Vec<NamedFile>,
     /// The warnings.
@@ -66,6 +72,14 @@ impl CompiledConfig {
         added.map(|(_, error)| error.clone()).collect()
     }
 
+    /// Describes each of the [objections](Self::objections) to a stored revision in one line.
+    pub fn describe_objections(&self) -> impl Iterator<Item = String> {
+        self.objections.iter().map(|Diagnostic { file, line, message, hint, .. }| {
+            let hint = hint.as_ref().map(|hint| format!(" ({hint})")).unwrap_or_default();
+            format!("this release refuses in a new revision what {file} has in line {line}: {message}{hint}")
+        })
+    }
+
     /// Describes each of the [conflicts](Self::conflicts) in one line, with the next step.
     pub fn describe_conflicts(&self) -> impl Iterator<Item = String> {
         self.conflicts.iter().map(|(region, Diagnostic { line, message, .. })| {
@@ -77,8 +91,15 @@ impl CompiledConfig {
         })
     }
 
-    /// Gives the flows and the guarantees the lines that they have in the revision's own text.
-    pub fn renumber(&mut self, lines: &RevisionLines) {
+    /// Gives the flows, the guarantees and the deferred errors of the region file with this name the lines
+    /// that they have in the revision's own text.
+    pub fn renumber(&mut self, name: &str, lines: &RevisionLines) {
+        let Precedents { unlisted, conditional, .. } = &mut self.precedents;
+        let dependent = unlisted.iter_mut().chain(conditional).map(|(_, found)| found);
+        let errors = self.objections.iter_mut().chain(&mut self.keys_of_level_2).chain(dependent);
+        for error in errors.filter(|error| error.file == name) {
+            error.line = lines.find(error.line);
+        }
         let mut flows = self.flows.to_vec();
         let places =
             (flows.iter_mut().map(|flow| &mut flow.place))

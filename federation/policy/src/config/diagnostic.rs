@@ -140,18 +140,18 @@ pub struct Precedents {
 }
 
 impl Finding {
-    fn new(severity: Severity, at: &Location, message: &str, hint: Option<&str>) -> Self {
+    fn new(severity: Severity, at: &Location, message: &str, hint: Option<String>) -> Self {
         Self {
             severity,
             at: Location { span: at.span.clone(), path: shortened(&at.path, PATH_BYTES_MAX) },
             message: shortened(message, MESSAGE_BYTES_MAX),
-            hint: hint.map(|hint| shortened(hint, MESSAGE_BYTES_MAX)),
+            hint: hint.map(|hint| shortened(&hint, MESSAGE_BYTES_MAX)),
         }
     }
 }
 
 impl Findings {
-    fn add(&mut self, severity: Severity, at: &Location, message: &str, hint: Option<&str>) {
+    fn add(&mut self, severity: Severity, at: &Location, message: &str, hint: Option<String>) {
         if self.first.len() < FINDINGS_MAX {
             self.first.push(Finding::new(severity, at, message, hint));
         } else {
@@ -243,7 +243,7 @@ impl<'s> Report<'s> {
         message: impl Into<String>,
         hint: Option<String>,
     ) {
-        self.errors.add(Severity::Error, at, &message.into(), hint.as_deref());
+        self.errors.add(Severity::Error, at, &message.into(), hint);
     }
 
     pub(super) fn warning(
@@ -252,7 +252,7 @@ impl<'s> Report<'s> {
         message: impl Into<String>,
         hint: Option<String>,
     ) {
-        self.warnings.add(Severity::Warning, at, &message.into(), hint.as_deref());
+        self.warnings.add(Severity::Warning, at, &message.into(), hint);
     }
 
     /// Reports what an earlier release accepted, and this one does not: see
@@ -264,7 +264,7 @@ impl<'s> Report<'s> {
         message: impl Into<String>,
         hint: Option<String>,
     ) {
-        self.objections.add(Severity::Error, at, &message.into(), hint.as_deref());
+        self.objections.add(Severity::Error, at, &message.into(), hint);
     }
 
     /// Reports an objection that a key of feature level 2 would lift. At level 1, it does not count if the
@@ -278,16 +278,18 @@ impl<'s> Report<'s> {
     ) {
         if self.unlisted.len() < UNLISTED_MAX {
             self.note(fact.clone());
-            self.unlisted.push((fact, Finding::new(Severity::Error, at, message, Some(hint))));
+            self.unlisted
+                .push((fact, Finding::new(Severity::Error, at, message, Some(hint.to_owned()))));
         } else {
-            self.objections.add(Severity::Error, at, message, Some(hint));
+            self.objections.add(Severity::Error, at, message, Some(hint.to_owned()));
         }
     }
 
     /// Reports an objection that counts only if the configuration in force has [noted](Self::note) a fact. The
     /// caller reports at most one for each table or file.
     pub(super) fn objection_after(&mut self, fact: Fact, at: &Location, message: &str, hint: &str) {
-        self.conditional.push((fact, Finding::new(Severity::Error, at, message, Some(hint))));
+        self.conditional
+            .push((fact, Finding::new(Severity::Error, at, message, Some(hint.to_owned()))));
     }
 
     pub(super) fn note(&mut self, fact: Fact) {
@@ -299,7 +301,7 @@ impl<'s> Report<'s> {
         let message =
             "nodes of 0.4 cannot read this, and the federation's feature level still admits them";
         let hint = "update every node, and run `exequatur node raise-level 2`";
-        self.keys_of_level_2.add(Severity::Error, at, message, Some(hint));
+        self.keys_of_level_2.add(Severity::Error, at, message, Some(hint.to_owned()));
     }
 
     /// Returns the [objections](Self::objection) as errors.
@@ -390,7 +392,7 @@ impl<'s> Report<'s> {
         for severity in kinds.iter().filter_map(|kind| kind.further) {
             let message = format!("only the first {FINDINGS_MAX} of these are shown");
             let hint = "correct them, and run `exequatur config check` again";
-            let last = Finding::new(severity, &Location::FILE, &message, Some(hint));
+            let last = Finding::new(severity, &Location::FILE, &message, Some(hint.to_owned()));
             listed.extend(self.render(vec![((), &last)]));
         }
         listed.into_iter().map(|((), diagnostic)| diagnostic).collect()

@@ -422,6 +422,15 @@ fn authorities(
         {
             Err("expected PEM blocks `CERTIFICATE`".to_owned())
         } else {
+            if let Some(why) =
+                super::client_auth::lost_certificate(&text, pem.matches(BEGIN).count())
+            {
+                report.objection(
+                    &file.location,
+                    format!("a certificate would be lost: {why}"),
+                    None,
+                );
+            }
             Ok(pem)
         }
     });

@@ -37,6 +37,7 @@ mod copy;
 mod database;
 mod diagnostic;
 mod documents;
+mod excerpt;
 mod exits;
 mod explain;
 mod failover;
@@ -53,7 +54,9 @@ mod lifetime;
 mod listen;
 mod locate;
 mod machine;
+mod misspellings;
 mod named_file;
+mod nesting;
 mod never;
 mod node;
 mod ownership;
@@ -64,15 +67,20 @@ mod provider;
 mod provider_files;
 mod provider_ids;
 mod provider_keys;
+#[cfg(test)]
+mod provider_openness_test;
 mod provider_subjects;
 mod provider_table;
 #[cfg(test)]
 mod provider_test;
 mod proxy;
+mod public_issuer;
+mod published;
 mod quasi;
 mod references;
 mod region;
 mod region_file;
+mod replacement;
 mod resource;
 mod roles;
 mod route;
@@ -83,9 +91,11 @@ mod security_events;
 mod served_copy;
 mod settings;
 mod shared_rules;
+mod sizes;
 mod stand_in;
 mod tables;
 mod team_files;
+mod team_rights;
 mod team_table;
 #[cfg(test)]
 mod teams_test;
@@ -106,7 +116,7 @@ pub use cluster::address_fault;
 pub use compile::{cluster_settings, compile, compile_in_force};
 pub use compiled::CompiledConfig;
 pub use copy::StandInCopy;
-pub use diagnostic::{Diagnostic, FILE_BYTES_MAX, Severity, SourceFile};
+pub use diagnostic::{Diagnostic, FILE_BYTES_MAX, Precedents, Severity, SourceFile};
 pub use documents::ClientSource;
 pub use explain::{KeyDoc, explain, keys};
 pub use locate::{ValueFinding, locate};
@@ -115,8 +125,11 @@ pub use machine::{
     machine_keys, sets_machine_limits, with_limits_table, with_machine_settings,
 };
 pub use named_file::NamedFile;
+pub use nesting::{TooDeep, check_nesting};
 pub use periods::{KeptPeriods, keep_longer_periods, period_text};
-pub use preset::{owner_claim, preset_for_claims, preset_for_issuer, preset_for_token};
+pub use preset::{
+    account_claims, owner_claim, preset_for_claims, preset_for_issuer, preset_for_token,
+};
 pub use provider_files::{InvitedRules, invited_rules, provider_files};
 pub(crate) use provider_subjects::DEFAULT_SECTOR;
 pub use region_file::region_schema;

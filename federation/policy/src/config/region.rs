@@ -78,7 +78,6 @@ pub(super) fn compile(
         references::warn_of_unused(&tables, &conditions, report);
         ownership::warn(&tables, report);
         call_graph::warn(&tables, report);
-        references::warn_of_ambiguous_ids(&tables, report);
         quasi::check(&tables, report);
         if !root.has_peers() {
             references::warn_of_missing_peers(&tables, report);
@@ -301,6 +300,7 @@ fn policy(
         // The caller sets these too.
         conditions: Arc::default(),
         field_sources: Arc::default(),
+        guarded: Arc::default(),
         borders: tables.borders.into_iter().map(|(_, t)| (t.id.clone(), t)).collect(),
         inbound_borders: tables
             .inbound_borders

@@ -8,7 +8,9 @@ use std::{
 };
 
 use exequatur_consensus::consensus::control::{ClusterStatus, NodeStatus};
-use exequatur_core::{region::RegionId, time::UnixTime};
+use exequatur_core::{
+    refusal::REGION_OUT_OF_SERVICE, region::RegionId, shell::word, time::UnixTime,
+};
 use exequatur_exchange::comparison::Comparison;
 use exequatur_issuance::drills::DrillOutcome;
 use exequatur_ledger::{LossCause, Outage, RegionState, drill::Drill};
@@ -96,7 +98,7 @@ impl OpenAgreement {
         let absent = self.absent.iter().filter(|_| self.awaited == Some(Awaited::Approval));
         absent.map(|(region, nodes)| {
             let remove = |node| format!("`exequatur node remove {node} --yes-permanently {node}`");
-            let commands: Vec<String> = nodes.iter().map(remove).collect();
+            let commands: Vec<String> = nodes.iter().map(|node| remove(word(node))).collect();
             format!(
                 "{region} is out of service, which is no approval. It can approve as soon as one of its \
                  nodes runs. Only if its operators confirm that they are all lost, run {} in two other \
@@ -708,6 +710,10 @@ pub struct NodeSummary {
     pub revision: Option<u64>,
     /// The health checks that fail, each with the time for which that has lasted, in seconds.
     pub failed: BTreeMap<String, u64>,
+    /// The error id that every exchange of its own region would get now.
+    pub refusal: Option<String>,
+    /// The home regions of which it refuses so many users that this is a lockout.
+    pub refused_users: BTreeMap<String, RefusedUsers>,
     /// Its copies of other regions' rules.
     pub copies: BTreeMap<String, CopyOverview>,
     /// The regions that it is a stand-in for, each with the reasons why it could not serve their users.
@@ -738,6 +744,19 @@ pub struct NodeSummary {
     pub pending_revocations: u64,
     /// The age of its view of revocations, or `None` if that is not confirmed since its start.
     pub view_age_ms: Option<u64>,
+}
+
+/// The users of one home region who have asked a machine in the last five minutes, during a lockout. The
+/// numbers are those of a sample of at most 1,024 users.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RefusedUsers {
+    /// The most frequent cause.
+    pub error_id: String,
+    /// The number of users who are refused.
+    pub refused: u32,
+    /// The number of those who are served.
+    pub served: u32,
 }
 
 /// What has reached a stand-in at its address for one home region.
@@ -793,6 +812,9 @@ pub struct ConfigurationOverview {
     pub other_files: BTreeMap<String, String>,
     /// The consent to weakening guarantees that waits for its revision.
     pub weakening_consent: Option<WeakeningConsent>,
+    /// What the revision in force has, and a new one must not have.
+    #[serde(default)]
+    pub objections: Vec<String>,
 }
 
 /// A trial in an overview.
@@ -831,6 +853,18 @@ impl NodeSummary {
             follows: !self.is_disk_full && !self.failed.contains_key("consensus"),
             issues: self.failed.keys().all(is_partial),
         }
+    }
+
+    /// Returns whether the node passes its health checks, and would consider an exchange.
+    #[must_use]
+    pub fn is_sound(&self) -> bool {
+        self.failed.is_empty() && self.refusal.is_none()
+    }
+
+    /// Returns the error id that every exchange would get, unless a drill or an evacuation is the cause.
+    #[must_use]
+    pub fn unintended_refusal(&self) -> Option<&str> {
+        self.refusal.as_deref().filter(|id| *id != REGION_OUT_OF_SERVICE.as_str())
     }
 
     /// Returns what the node says about itself as a stand-in for `home`.

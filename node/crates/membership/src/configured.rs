@@ -8,8 +8,9 @@ use std::{
     sync::Arc,
 };
 
-use exequatur_core::region::RegionId;
+use exequatur_core::{region::RegionId, user_text};
 use exequatur_ledger::membership::NodeId;
+use exequatur_platform::user_file::UserFile;
 use exequatur_policy::{
     config::{
         CompiledConfig, ConfigPart, Diagnostic, FILE_BYTES_MAX, FileContent, NamedFile,
@@ -102,7 +103,9 @@ impl Sources {
                 return read(&file.path).ok();
             }
             // A revision may be compiled on a laptop, whose files are not those that it means.
-            self.files.is_none().then(|| read_file(&folders.path(file, &self.directory)).ok())?
+            let path = self.files.is_none().then(|| folders.path(file, &self.directory))?;
+            let bytes = read_file(&path).ok()?;
+            Some(user_text::decode(&bytes).map_or(bytes, String::into_bytes))
         });
         let path = PathBuf::from(self.region.name);
         Ok(LoadedConfig {
@@ -156,7 +159,7 @@ impl LoadedConfig {
             }
             first_error(&findings)
         })?;
-        merged.compiled.renumber(&lines);
+        merged.compiled.renumber(&name, &lines);
         let ours = &self.compiled.policy.region;
         let theirs = &merged.compiled.policy.region;
         if ours != theirs {
@@ -280,15 +283,7 @@ pub fn log_binding(region: &RegionId, node: NodeId) -> Binding {
 
 /// Reads a configuration file, or a file that one names.
 pub fn read_file(path: &Path) -> io::Result<Vec<u8>> {
-    let found = std::fs::metadata(path)?;
-    // A device or a pipe may have no end.
-    if !found.is_file() {
-        return Err(io::Error::other("not a regular file"));
-    }
-    if found.len() > FILE_BYTES_MAX as u64 {
-        return Err(io::Error::other(format!("larger than {FILE_BYTES_MAX} bytes")));
-    }
-    std::fs::read(path)
+    Ok(UserFile::open_regular(path)?.bytes(FILE_BYTES_MAX)?.to_vec())
 }
 
 /// Reads what a revision has under a path, for a region file in `directory`: the text of a public file, or for
@@ -306,7 +301,7 @@ pub fn read_public_file(directory: &Path, path: &str) -> io::Result<String> {
     Ok(names.into_iter().filter(|name| is_team_file(name)).map(|name| name + "\n").collect())
 }
 
-/// Does the same as [`read_file`] for a file that must be UTF-8 text.
+/// Does the same as [`read_file`], and decodes the text.
 pub fn read_text(path: &Path) -> io::Result<String> {
-    String::from_utf8(read_file(path)?).map_err(|_| io::Error::other("it is not UTF-8 text"))
+    UserFile::open_regular(path)?.text(FILE_BYTES_MAX)
 }

@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use exequatur_consensus::consensus::control::{ClusterStatus, NodeStatus, Stage, VoterCheck};
-use exequatur_core::{region::RegionId, time::UnixTime};
+use exequatur_core::{region::RegionId, shell::word, time::UnixTime};
 use exequatur_ledger::{LossCause, RegionState, drill::Drill, membership::NodeId};
 use exequatur_platform::{clock::rfc3339, text::count_with_noun};
 use exequatur_policy::{
@@ -15,7 +15,7 @@ use exequatur_policy::{
 };
 use jiff::Timestamp;
 
-use super::{Outlook, outlook::explain};
+use super::{Lockout, Outlook, lockout::known_id, outlook::explain};
 use crate::model::{
     DrillOverview, ErasureOverview, OpenAgreement, OpenErasures, Overview, RegionOverview, Subject,
     TrialOverview, WaitingRequest,
@@ -37,9 +37,14 @@ pub fn explain_missing_quorum(home: &str, stand_in: &str, regions: usize) -> Str
 pub fn describe_region(region: &RegionOverview, overview: &Overview) -> String {
     let answers = region.nodes.values().flatten();
     let answered = answers.clone().count();
-    let sound = answers.filter(|summary| summary.failed.is_empty()).count();
+    let sound = answers.clone().filter(|summary| summary.is_sound()).count();
+    let fails = answers.clone().any(|summary| !summary.failed.is_empty());
+    let lockout = Lockout::find(region, overview);
     let state = match region.serves {
         false => Some(match Outlook::of(region, overview) {
+            Outlook::Served { by, .. } if lockout.is_some() => {
+                format!("out of service, {by} stands in and REFUSES USERS")
+            }
             Outlook::Served { by, .. } => format!("out of service, {by} stands in"),
             Outlook::NotReached { by, .. } => {
                 format!("out of service, {by} stands in and gets NO REQUESTS")
@@ -50,8 +55,10 @@ pub fn describe_region(region: &RegionOverview, overview: &Overview) -> String {
         }),
         true if region.nodes.is_empty() => Some("has no node yet".to_owned()),
         true if sound > 0 && region.is_tiebreaker => Some("is a tiebreaker".to_owned()),
+        true if sound > 0 && lockout.is_some() => Some("REFUSES USERS".to_owned()),
         true if sound > 0 => Some("serves".to_owned()),
-        true if answered > 0 => Some("FAILS".to_owned()),
+        true if fails => Some("FAILS".to_owned()),
+        true if answered > 0 => Some("REFUSES EXCHANGES".to_owned()),
         true => None,
     };
     let mut parts: Vec<String> = state.into_iter().collect();
@@ -126,6 +133,7 @@ pub fn warnings(overview: &Overview, now: UnixTime) -> Vec<String> {
             home = end.home
         ))
     }));
+    found.extend(overview.configuration.iter().flat_map(|own| own.objections.clone()));
     let migrations = overview.provider_subjects_until.iter();
     found.extend(
         migrations.filter_map(|(resource, until)| migration_warning(resource, *until, now)),
@@ -171,8 +179,10 @@ pub fn describe_balancer(own: &str, overview: &Overview, now: UnixTime) -> Vec<S
         let is_unchecked = overview.is_ready_to_stand_in(stand_in, own) == Some(true)
             && !overview.arrivals(stand_in, own).has_checks();
         let export = "install the file of `exequatur config export haproxy`";
-        let drill =
-            format!("run `exequatur drill start region-loss --stand-in {stand_in}` with `--probe`");
+        let drill = format!(
+            "run `exequatur drill start region-loss --stand-in {}` with `--probe`",
+            word(stand_in)
+        );
         let none = format!("no drill has proved that the balancer reaches {stand_in}");
         printable(&match (proof, is_unchecked) {
             (Some(proof), false) => proof,
@@ -324,13 +334,14 @@ pub fn labels<'n>(nodes: impl IntoIterator<Item = &'n String>, names: &MachineNa
     labels.join(", ")
 }
 
-/// Describes a node that does not answer, fails a health check, or has an earlier revision.
+/// Describes a node that does not answer, fails a health check, refuses, or has an earlier revision.
 #[must_use]
 pub fn describe_node(node: &str, region: &RegionOverview) -> Option<String> {
     let Some(Some(summary)) = region.nodes.get(node) else {
         if !region.is_replaced(node) {
             return Some("does not answer".to_owned());
         }
+        let node = word(node);
         return Some(format!(
             "does not answer, and another machine has joined since: if it will never return, run \
              `exequatur node remove {node} --yes-permanently {node}` in {}",
@@ -341,8 +352,13 @@ pub fn describe_node(node: &str, region: &RegionOverview) -> Option<String> {
     let failed =
         failed.map(|(name, seconds)| format!("fails `{name}` for {}", format_duration(*seconds)));
     let behind = summary.revision.filter(|number| Some(*number) < region.revision);
-    let parts: Vec<String> =
-        failed.chain(behind.map(|number| format!("has revision {number}"))).collect();
+    // A health check that fails says more than the refusal.
+    let refusal = summary.unintended_refusal().filter(|_| summary.failed.is_empty());
+    let refusal = refusal.map(|id| format!("refuses every exchange with `{}`", known_id(id)));
+    let users = summary.refused_users.get(&region.region).filter(|_| region.serves);
+    let users = users.map(|users| format!("refuses users with `{}`", known_id(&users.error_id)));
+    let behind = behind.map(|number| format!("has revision {number}"));
+    let parts: Vec<String> = failed.chain(refusal).chain(users).chain(behind).collect();
     (!parts.is_empty()).then(|| parts.join("; "))
 }
 
@@ -441,6 +457,7 @@ fn describe_awaited_stand_ins(open: &OpenAgreement) -> String {
 /// Writes who has to do what, in a line each.
 pub fn write_open(open: &OpenAgreement, out: &mut dyn Write) -> io::Result<()> {
     let OpenAgreement { region, subject, awaited, waits_for, fault, .. } = open;
+    let approve = format!("exequatur approve {}", word(region.as_str()));
     let what = match subject {
         Subject::Border => name_proposal(region, open.unapproved()),
         Subject::Document => format!("a change of {region} in the federation document"),
@@ -453,7 +470,7 @@ pub fn write_open(open: &OpenAgreement, out: &mut dyn Write) -> io::Result<()> {
         Subject::Request => {
             return writeln!(
                 out,
-                "{region} asks to join: run `exequatur approve {region} --fingerprint FINGERPRINT`"
+                "{region} asks to join: run `{approve} --fingerprint FINGERPRINT`"
             );
         }
     };
@@ -488,10 +505,10 @@ pub fn write_open(open: &OpenAgreement, out: &mut dyn Write) -> io::Result<()> {
         }
         Some(Proposal { breach: Some(_), .. }) => writeln!(
             out,
-            "{what} would break a guarantee of this region: run `exequatur approve {region} --reject`{fault}"
+            "{what} would break a guarantee of this region: run `{approve} --reject`{fault}"
         )?,
         Some(_) => {
-            writeln!(out, "{what} waits for this region: run `exequatur approve {region}`{fault}")?;
+            writeln!(out, "{what} waits for this region: run `{approve}`{fault}")?;
         }
         None => {}
     }
@@ -508,10 +525,7 @@ pub fn write_open(open: &OpenAgreement, out: &mut dyn Write) -> io::Result<()> {
     };
     match awaited {
         Some(Awaited::Approval) if *subject == Subject::Document => {
-            writeln!(
-                out,
-                "{what} waits for {others}: run `exequatur approve {region}` there{fault}"
-            )?;
+            writeln!(out, "{what} waits for {others}: run `{approve}` there{fault}")?;
             open.describe_absent().try_for_each(|line| writeln!(out, "{line}"))
         }
         Some(Awaited::Renewal) => writeln!(

@@ -16,7 +16,7 @@ use exequatur_policy::{
     agreement::{Keeping, Terms},
     change::{ActiveBlocks, AlgorithmChange, IrreversibleChange, later_moves, outdated_gateways},
     config::{CompiledConfig, ConfigValues, SourceFile, with_limits_table},
-    federation::FederationDocument,
+    federation::{FederationDocument, provider_beyond},
     guarantee::weakenings,
     revision::{
         Fingerprint, History, MachineSettings, ProviderPeriod, RevisionContent, RevisionHeader,
@@ -102,6 +102,9 @@ pub(super) struct PlanFacts {
     pub(super) hosted: BTreeMap<RegionId, Keeping>,
     /// True if the node has not read the agreements, so `hosted` may lack some.
     pub(super) are_agreements_unread: bool,
+    /// The feature level in force. A node of level 1 does not send it.
+    #[serde(default)]
+    pub(super) level: u16,
 }
 
 /// A running machine of the region.
@@ -149,6 +152,20 @@ pub(super) struct Comparison {
 }
 
 impl Change<'_> {
+    /// Refuses what only a stored revision may have, and what the nodes of a feature level cannot read.
+    /// A rollback passes: it is the way out of an outage, and its revision was accepted once.
+    fn check_new_files(&self, level: u16) -> Result<(), AdminError> {
+        let new = &self.new.compiled;
+        let has_level_2 = level >= 2;
+        let mut errors = new.objections_to_replacing(&self.old.compiled, has_level_2);
+        errors.extend(new.keys_of_level_2.iter().filter(|_| !has_level_2).cloned());
+        if self.is_rollback || errors.is_empty() {
+            return Ok(());
+        }
+        let listed: String = errors.iter().map(|error| format!("\n\n{error}")).collect();
+        Err(refused(format!("these files cannot become a revision{listed}")))
+    }
+
     /// Refuses a breach that neither the revision in force nor the machine's copy has.
     fn check_breaches(&self) -> Result<(), AdminError> {
         let new = &self.new.compiled;
@@ -164,6 +181,31 @@ impl Change<'_> {
             }
             error
         })
+    }
+
+    /// Refuses a change that would come into force by half. A rollback is refused only if it takes users
+    /// away, because it may be the way out of a worse state.
+    fn check_homes(&self) -> Result<(), AdminError> {
+        let CompiledConfig { federation, policy, description, .. } = &self.new.compiled;
+        let profiles = [&self.old.compiled.description.profile, &description.profile];
+        let [before, after] = profiles.map(|own| federation.served_users(&policy.region, own));
+        let [earlier, profile] = profiles;
+        let counts =
+            provider_beyond(&before, &after).is_some() || !self.is_rollback && earlier != profile;
+        match federation.check_profile(&policy.region, profile) {
+            Err(fault) if counts && federation.regions.len() > 1 => {
+                let step = fault.next_step();
+                Err(refused(if self.is_rollback {
+                    format!(
+                        "{fault}\nedit that revision (`exequatur config show NUMBER` prints it), and \
+                         apply it: {step}"
+                    )
+                } else {
+                    format!("{fault}\n{step}")
+                }))
+            }
+            Ok(()) | Err(_) => Ok(()),
+        }
     }
 
     /// Returns the ways in which the change weakens the guarantees of either.
@@ -275,9 +317,11 @@ impl PlanFacts {
         change.new.refuse_new_conflicts(change.old).map_err(unusable)?;
         let old = &change.old.compiled;
         let new = &change.new.compiled;
+        change.check_new_files(self.level)?;
         let succession = Succession { old, new };
         succession.check().map_err(|refusal| refusal_error(&refusal))?;
         change.check_breaches()?;
+        change.check_homes()?;
         let weakens = change.weakenings();
         new.policy.check_provider_subjects(&old.policy, self.now).map_err(refused)?;
         let latest = self.revisions.last();
@@ -300,6 +344,10 @@ impl PlanFacts {
             weakens,
             ..Plan::default()
         };
+        // Without another region, users who leave have no next home, and their blocks stay in force.
+        if change.is_rollback && new.federation.is_alone(&new.policy.region) {
+            plan.irreversible.retain(|found| !found.gives_up_users());
+        }
         if needs_former_providers(change.old, change.new) {
             let former = change.periods.iter().filter_map(|period| period.providers.clone());
             let former: Vec<_> = former.flatten().collect();
@@ -320,6 +368,7 @@ impl PlanFacts {
             lost.and_then(|lost| undone_lost(lost, self.minimum_revision, &self.revisions, new));
         let algorithm_changes = AlgorithmChange::between(old, new);
         plan.warnings = self.warnings(change, &algorithm_changes);
+        plan.warnings.extend(new.describe_objections());
         plan.warnings.extend(later_moves(new).into_iter().filter(|_| has_changes));
         plan.warnings.extend(outdated_gateways(&old.policy, &new.policy));
         if has_changes && !change.is_rollback {
@@ -463,3 +512,7 @@ impl PlanFacts {
         }
     }
 }
+
+#[cfg(test)]
+#[path = "homes_test.rs"]
+mod homes_test;

@@ -17,6 +17,8 @@ mod files;
 mod handle;
 mod history;
 mod machines;
+#[cfg(test)]
+mod objections_test;
 mod offline;
 mod plan;
 mod queue;
@@ -713,6 +715,7 @@ impl Revisions {
             revision: Some(loaded.header.clone()),
             other_files: other_files.collect(),
             weakening_consent: self.open_consent(),
+            objections: compiled.describe_objections().collect(),
             trial: trial.map(|(trial, header)| {
                 let comparison = loaded.trial.as_ref().map(|(_, tried)| tried.comparison());
                 let comparison = comparison.unwrap_or_default();

@@ -265,6 +265,7 @@ impl Revisions {
             keys: keys.collect(),
             hosted: approvals.hosted.clone(),
             are_agreements_unread: approvals.is_unread,
+            level: ledger.level(),
         }
     }
 
