@@ -6,6 +6,7 @@ use exequatur_exchange::revocation::{RevocationMode, RevocationTarget, RevokedPa
 use exequatur_server::admin::revocations::{
     RequestedRevocation, RevocationEffect, RevocationReceipt,
 };
+use exequatur_server::facade::EndedSessions;
 use serde::Serialize;
 
 use super::{CliError, Exit, Output, output::count_with_noun};
@@ -55,6 +56,7 @@ pub(super) fn answer_with_details<T: Serialize>(
     });
     let missed = effect.as_ref().filter(|effect| !effect.known);
     let missed = missed.map(|effect| explain_no_match(revocation, effect));
+    let missed = missed.or_else(|| explain_missed_sessions(effect.as_ref()?.sessions?));
     match (pending, missed) {
         (None, None) => Ok(()),
         (Some(pending), None) => Err(CliError::pending(pending)),
@@ -151,15 +153,46 @@ fn write(
             "it can get new tokens with its own credentials: use --mode block to prevent that"
         )?;
     } else if *may_return {
+        let ended = match known.and_then(|effect| effect.sessions) {
+            Some(EndedSessions::Remembered) => {
+                "the sessions that this region remembers have ended too. A renewed token still passes for a \
+                 new login if its session is unknown here, or if it names none"
+            }
+            Some(EndedSessions::Recent) => {
+                "the sessions that had a token in the last ten minutes have ended too: the region remembers \
+                 others from feature level 2 on. A renewed token of another session passes for a new login"
+            }
+            Some(EndedSessions::Partly | EndedSessions::Unread) | None => {
+                "a renewed token may pass for a new login"
+            }
+        };
         writeln!(
             out,
-            "`{provider}` may send tokens without the time of the login (`auth_time`). Then it can take a minute until \
-             new logins are accepted, and tokens refreshed from an old login are accepted too. End the session at \
-             the provider as well, or use --mode block. If all its tokens have `auth_time`, add \
-             `{{ at = \"/auth_time\", present = true }}` to `required_claims` of the `[[provider]]`"
+            "`{provider}` may send tokens without the time of the login (`auth_time`). For these, {ended}. \
+             Without a session, new logins are refused for a minute. \
+             End the user's sessions at the provider as well, or use --mode block. If all its tokens have \
+             `auth_time`, add `{{ at = \"/auth_time\", present = true }}` to `required_claims` of the \
+             `[[provider]]`"
         )?;
     }
     Ok(())
+}
+
+/// Explains why some sessions of a person may go on, and what to do.
+fn explain_missed_sessions(sessions: EndedSessions) -> Option<String> {
+    let text = match sessions {
+        EndedSessions::Remembered | EndedSessions::Recent => return None,
+        EndedSessions::Partly => {
+            "the revocation does not name all of the person's sessions, because they are too many or a row \
+             of the database cannot be read. A renewed token without `auth_time` may still be accepted: end \
+             the sessions at the provider, or use --mode block"
+        }
+        EndedSessions::Unread => {
+            "the region's database did not name the person's sessions in time, so a renewed token without \
+             `auth_time` may still be accepted: run the command again"
+        }
+    };
+    Some(text.to_owned())
 }
 
 /// Explains why no known token matched, and what to do.
@@ -288,6 +321,7 @@ mod tests {
             served_here: Vec::new(),
             uncounted: Vec::new(),
             lacked_claim: None,
+            sessions: None,
         })
     }
 
@@ -423,6 +457,22 @@ mod tests {
         assert!(text.contains("`global` may send tokens without the time of the login"), "{text}");
         assert!(text.contains("--mode block") && text.contains("`required_claims`"), "{text}");
         assert!(of(true).contains("its own credentials: use --mode block"));
+    }
+
+    #[test]
+    fn success_needs_the_sessions_of_a_person() {
+        for (sessions, text, problem) in [
+            (EndedSessions::Remembered, "that this region remembers have ended", ""),
+            (EndedSessions::Recent, "from feature level 2 on", ""),
+            (EndedSessions::Partly, "may pass for a new login", "too many"),
+            (EndedSessions::Unread, "may pass for a new login", "run the command again"),
+        ] {
+            let sessions = Some(sessions);
+            let effect = effect(1, true, &[]).map(|effect| RevocationEffect { sessions, ..effect });
+            let (out, error) = render_output(Format::Text, person(false), CUT, effect, true, true);
+            assert!(out.contains(text) && error.contains(problem), "{out}{error}");
+            assert_eq!(error.is_empty(), problem.is_empty());
+        }
     }
 
     #[test]

@@ -14,6 +14,7 @@ use serde_json::{Map, Value, json};
 use crate::{
     binding::{Confirmation, KeyBinding},
     checks::scope,
+    sessions::NewestClaims,
     single_use::{Replay, replay_key},
     token::{OpaqueToken, OpaqueUse},
     verified::VerifiedToken,
@@ -49,6 +50,8 @@ pub struct StoredLogin {
     pub(crate) next: OpaqueToken,
     /// The time since which the login is refreshed without an answer of the user API.
     pub(crate) unconfirmed_since: Option<UnixTime>,
+    /// The newest claims of the session, which the node adds for a refresh. They have a row of their own.
+    pub newest: Option<NewestClaims>,
 }
 
 /// The refresh token in a response, with the login to store for it.
@@ -136,7 +139,8 @@ impl StoredLogin {
     }
 
     /// Returns the global token that started the login.
-    pub(crate) fn token(&self) -> &VerifiedToken {
+    #[must_use]
+    pub fn token(&self) -> &VerifiedToken {
         &self.token
     }
 
@@ -164,6 +168,7 @@ impl StoredLogin {
             made,
             next,
             unconfirmed_since,
+            newest: _,
         } = self;
         let mut members = json!({
             "client": client,
@@ -223,6 +228,7 @@ impl StoredLogin {
             until: time("until")?,
             made: time("made")?,
             unconfirmed_since: time("unconfirmed_since"),
+            newest: None,
             next: OpaqueToken::parse(OpaqueUse::Refresh, text("next")?)?,
             reference,
             trailer: Trailer::from_bytes(&trailer)?,

@@ -25,8 +25,8 @@ use crate::{
     in_force::Rules,
     operator::{confirm, note},
     output::format_duration,
-    revoke,
     run::system_seams,
+    token::read_secret,
 };
 
 /// The key with the hashes of a client's secrets.
@@ -60,6 +60,9 @@ pub(crate) struct AddClient {
     /// Its id at the global provider, if that is another one. Can be repeated.
     #[arg(long = "provider-id", value_name = "ID")]
     provider_ids: Vec<String>,
+    /// The provider whose tokens it exchanges. Required for that grant if the region has several.
+    #[arg(long, value_name = "NAME")]
+    provider: Option<String>,
     /// The URL of its public keys, or their file, relative to the region file.
     #[arg(long, value_name = "FILE_OR_URL")]
     jwks: Option<String>,
@@ -205,14 +208,19 @@ impl AddClient {
                 .filter(|(_, list)| !list.is_empty())
                 .map(|(key, list)| (key, value(list))),
         );
+        if let Some(provider) = &self.provider {
+            let own = self.provider_ids.is_empty().then_some(&self.id);
+            let ids = Array::from_iter(self.provider_ids.iter().chain(own));
+            table.insert("provider_ids", value(InlineTable::from_iter([(provider.as_str(), ids)])));
+        }
         format!("[[client]]\n{table}")
     }
 }
 
 impl HashSecret {
     pub(super) fn run(&self, output: &mut Output<'_>) -> Result<(), CliError> {
-        let mut text = Zeroizing::default();
-        let secret = revoke::value(&self.from, &mut text)?;
+        let secret = read_secret(&self.from)?;
+        let secret = secret.as_str();
         if let Err(fault) = check_secret(secret) {
             let text = format_args!(
                 "a region does not accept this secret, because {fault}: generate another one, such as with `openssl rand -hex 32`"

@@ -27,6 +27,7 @@ mod manual;
 mod recover;
 mod resource;
 mod revisions;
+mod saved_files;
 mod service_settings;
 mod stand_in;
 mod status;

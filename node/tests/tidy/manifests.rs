@@ -11,7 +11,7 @@ const FEDERATION: [&str; 7] =
 /// Everything that these crates may be built with, besides each other. None of these opens a file or a socket, asks for
 /// the time, or draws a random number on its own. A new line here is a decision: say why in its
 /// commit.
-const FEDERATION_MAY_USE: [&str; 26] = [
+const FEDERATION_MAY_USE: [&str; 28] = [
     "aws-lc-rs",
     "base64",
     "cedar-policy",

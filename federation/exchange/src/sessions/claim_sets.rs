@@ -63,7 +63,7 @@ pub(super) fn replaced(provider: &Provider, own: &GlobalClaims, newer: &Claims) 
     let rank = |class| provider.acr_order.iter().position(|known| Some(known.as_str()) == class);
     // Of two classes that the provider does not rank, neither is known to be the weaker one.
     if before != after && rank(after) >= rank(before) {
-        let weaker = Some(own).filter(|_| rank(after) > rank(before));
+        let weaker = (rank(after) > rank(before)).then_some(own);
         for at in &provider.profile.acr {
             put(&mut claims, at.members(), weaker.and_then(|own| own.at(at)));
         }

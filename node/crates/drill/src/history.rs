@@ -7,10 +7,14 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use exequatur_core::time::UnixTime;
+use exequatur_core::{time::UnixTime, user_text};
+use exequatur_platform::{text::markdown, user_file};
 use serde::Deserialize;
 
 use super::{Percentiles, Verdict};
+
+/// The maximum size of a report in bytes.
+const REPORT_BYTES_MAX: usize = 64 << 20;
 
 /// The members of a report that are compared.
 #[derive(Clone, Debug, Deserialize)]
@@ -48,8 +52,16 @@ impl History {
     pub fn read(folder: &Path) -> io::Result<Self> {
         let mut drills: BTreeMap<String, Vec<PastDrill>> = BTreeMap::new();
         for path in files(folder)? {
+            let unread = |error: io::Error| {
+                io::Error::new(
+                    error.kind(),
+                    format!("`{}` cannot be read: {error}", path.display()),
+                )
+            };
             if path.extension().is_some_and(|kind| kind == "json")
-                && let Ok(past) = serde_json::from_slice::<PastDrill>(&fs::read(path)?)
+                && let Ok(text) =
+                    user_text::decode(&user_file::read(&path, REPORT_BYTES_MAX).map_err(unread)?)
+                && let Ok(past) = serde_json::from_str::<PastDrill>(&text)
             {
                 drills.entry(past.name()).or_default().push(past);
             }
@@ -73,6 +85,7 @@ impl History {
              |---|---|---|--:|--:|--:|\n"
                 .to_owned();
         for (drill, held) in &self.0 {
+            let drill = markdown(drill);
             let mut before = None;
             for past in held {
                 let back = past.recovery_s.iter().copied().fold(0.0, f64::max);

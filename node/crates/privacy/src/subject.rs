@@ -69,7 +69,7 @@ impl Custodian {
             match claims::kind(&entry.members) {
                 StoredKind::Login => page.refresh_tokens += 1,
                 StoredKind::Call | StoredKind::Token | StoredKind::Session => {
-                    page.stored_claims += 1
+                    page.stored_claims += 1;
                 }
             }
         }

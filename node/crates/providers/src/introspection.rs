@@ -11,6 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use exequatur_core::user_text;
 use exequatur_exchange::verified::{NoAnswer, VerifiedToken};
 use exequatur_platform::{
     clock::Clock,
@@ -112,6 +113,17 @@ pub enum IntrospectionError {
     RegionRefused(String),
 }
 
+impl IntrospectionError {
+    /// Returns whether the response about the token exceeds a limit, so that asking again does not help.
+    #[must_use]
+    pub const fn exceeds_limit(&self) -> bool {
+        matches!(
+            self,
+            Self::Fetch(FetchError::BodyTooLarge { .. }) | Self::NoAnswer(NoAnswer::TooLarge(_))
+        )
+    }
+}
+
 impl From<FetchError> for IntrospectionError {
     fn from(error: FetchError) -> Self {
         if let FetchError::BadCredentials { status, said } = &error {
@@ -185,8 +197,11 @@ impl Introspector {
             Ok(VerifiedToken::from_introspection(digest, provider, &response, now)?.map(Arc::new))
         });
         let is_refused = matches!(*lock(&self.endpoint_state), EndpointState::RefusesRegion { .. });
-        if !is_refused && matches!(verified, Err(IntrospectionError::RegionRefused(_))) {
-            // A firewall may have refused this text alone, and a stranger may have chosen it.
+        // A firewall may have refused this text alone, and a stranger may have chosen it. Nor does
+        // one user with many groups show that the endpoint fails.
+        if !is_refused && matches!(verified, Err(IntrospectionError::RegionRefused(_)))
+            || verified.as_ref().is_err_and(IntrospectionError::exceeds_limit)
+        {
             self.check().await;
         } else {
             self.note(verified.as_ref().err());
@@ -297,8 +312,8 @@ fn read_credentials(
             IntrospectorError::Secret(error)
         }
     })?;
-    let secret = std::str::from_utf8(&bytes).map_err(|_| IntrospectorError::NoText)?;
-    let secret = secret.trim_end_matches(['\r', '\n']);
+    let secret = user_text::value(&bytes).map_err(|_| IntrospectorError::NoText)?;
+    let secret = secret.as_str();
     if post {
         return Ok(Credentials::in_form(client_id, secret));
     }

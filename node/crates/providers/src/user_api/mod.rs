@@ -361,7 +361,8 @@ impl UserApiClient {
             Ok(found) => (Some(found), None),
             Err(fault) => {
                 let left = REFRESH_WAIT_MAX.saturating_sub(began.elapsed());
-                let is_outage = within(left, self.is_outage(&fault)).await.unwrap_or(false);
+                let is_outage =
+                    Box::pin(within(left, self.is_outage(&fault))).await.unwrap_or(false);
                 let refused = if fault.is_overload() {
                     AccountFacts::Overloaded
                 } else {

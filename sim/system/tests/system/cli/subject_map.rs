@@ -54,6 +54,7 @@ impl Mapped {
             .replace("https://login.example.com/realms/global", provider.issuer())
             .replace(hash, &secret_hash_text(&SecretHash::compute([7; 16], SECRET)))
             .replace("[[claim]]", "[[claim]]\nprovider = \"global\"")
+            .replace("provider_ids =", "provider_ids.global =")
             .replace(SHORT_NAME, &format!("{SHORT_NAME}\n{keys}"));
         region.file("region.toml", &(file + tables));
         assert_eq!(region.run(&["init"]).code, Some(0));
@@ -189,9 +190,9 @@ fn the_table_has_the_sub_of_tokens_and_the_log_has_only_a_count() {
 #[test]
 fn a_failure_leaves_no_file_and_another_machine_needs_the_role() {
     let mapped = Mapped::start("", "");
-    mapped.region.file("bad", &format!("{}{} \n", ids(10_001), id(7)));
+    mapped.region.file("bad", &format!("{}{},b\n", ids(10_001), id(7)));
     let bad = mapped.run(&format!("{MAP} --from bad")).failed(1).to_owned();
-    assert!(bad.contains("line 10002 begins or ends") && !bad.contains(&id(7)), "{bad}");
+    assert!(bad.contains("line 10002 has a second column") && !bad.contains(&id(7)), "{bad}");
     mapped.assert_no_table();
 
     mapped.region.file("ids", &ids(1));

@@ -45,6 +45,7 @@ use super::{
     state::{
         cache::Retention,
         exchanged_tokens::{ExchangedToken, ServiceToken},
+        recent_users::UserTag,
     },
     token::{exchange_for_gateway, gather_global_token, proofs},
 };
@@ -177,6 +178,12 @@ pub(super) fn name_home(policy: &RegionPolicy, refusal: &Refusal, headers: &mut 
     }
 }
 
+/// Returns the text of the token that the gateway asks about.
+pub(super) fn sent_text<'r>(call: &Call<'_>, parts: &'r Parts, form: &'r Form) -> Option<&'r str> {
+    let sent = if call.is_asked_by_url(parts) { in_header(parts) } else { in_form(parts, form) };
+    Some(sent.ok()?.text)
+}
+
 /// Reads the token from the header `Authorization`. Another scheme is for the service.
 fn in_header(parts: &Parts) -> Result<SentToken<'_>, Refusal> {
     let mut values = parts.headers.get_all(AUTHORIZATION).iter();
@@ -223,6 +230,9 @@ fn judge(
         return Err(refusal::ACCESS_TOKEN_INVALID.because(text).into());
     }
     let (token, as_of) = found.judge(call, client, sent.text)?;
+    if token.is_active() {
+        call.note_user(found.token().and_then(CompactToken::subject_digest).map(UserTag::new));
+    }
     Ok(TokenVerdict { token, as_of, authorization: sent.authorization.clone() })
 }
 
@@ -310,12 +320,15 @@ fn active_verdict(
     client: &AuthenticatedClient<'_>,
     known: Option<Arc<ExchangedToken>>,
 ) -> Result<Option<TokenVerdict>, RequestRefusal> {
+    // The cache saves an exchange, and must not stand in for one that an evacuated region would refuse.
+    let known = known.filter(|_| !call.facade.issuance_gate.is_out_of_service());
     let Some(known) = known else { return Ok(None) };
     call.note_application(known.application);
     let Some((token, as_of)) = judge_exchanged(call, client, &known.token)? else {
         return Ok(None);
     };
     let Ok(claims) = token.claims() else { return Ok(None) };
+    call.note_user(known.user);
     let Some(text) = known.text.unpack("Bearer ", claims) else { return Ok(None) };
     Ok(Some(TokenVerdict { token, as_of, authorization: authorization(text)? }))
 }
@@ -358,8 +371,9 @@ async fn exchange(
     })?;
     let packed = PackedText::new(&text, judged.claims()?);
     let Reuse { renew_from, until } = reuse;
+    let application = call.application();
     let exchanged =
-        ExchangedToken { token, text: packed, renew_from, application: call.application() };
+        ExchangedToken { token, text: packed, renew_from, application, user: call.user() };
     let changes =
         deciding_policies(call).filter_map(|policy| policy.conditions.constant_until(call.now));
     let until = changes.fold(until, UnixTime::min);

@@ -10,9 +10,11 @@ pub(super) mod exchanged_tokens;
 mod forgeries;
 pub(super) mod forgetting;
 pub(super) mod forwarded_logouts;
+mod known_signers;
 pub(super) mod logout_channels;
 mod outages;
 mod presence;
+pub(super) mod recent_users;
 pub(super) mod refusal_log;
 mod seen_logins;
 mod served_clients;
@@ -71,8 +73,10 @@ use self::{
     documents::Documents,
     exchanged_tokens::PendingExchanges,
     forwarded_logouts::ForwardedLogouts,
+    known_signers::KnownSigners,
     logout_channels::LogoutChannels,
     outages::Outages,
+    recent_users::{RecentUsers, UserCount},
     refusal_log::RefusalLog,
     seen_logins::SeenLogins,
     served_clients::ServedClients,
@@ -86,6 +90,8 @@ pub struct Facade {
     pub(super) policy: Arc<RegionPolicy>,
     pub(super) pairwise: PairwiseKey,
     pub(super) seal: SealKeys,
+    /// The longest `refresh_for`, or `None` if no logins are stored.
+    pub(super) longest_login: Option<exequatur_core::time::Ttl>,
     /// See [`ServedRegion::faults`].
     faults: Vec<String>,
     /// See [`ServedRegion::expected_homes`].
@@ -140,6 +146,10 @@ pub(super) struct Memory {
     pub(super) outages: Outages,
     /// The causes of refusals.
     pub(super) refusal_log: RefusalLog,
+    /// The users who have asked recently.
+    pub(super) users: RecentUsers,
+    /// The keys that have last verified the tokens of each provider.
+    pub(super) signers: KnownSigners,
     /// The figures of clients during a drill of their region.
     pub(super) served: ServedClients,
     /// The requests that have reached a stand-in.
@@ -268,7 +278,9 @@ impl Facade {
             let issuer = Issuer::new(signers, metrics.signer.clone(), Arc::clone(clock));
             (Arc::new(issuer), Arc::default())
         };
+        let logins = served.policy.clients.values().filter_map(|client| client.refresh_for);
         Self {
+            longest_login: logins.max().filter(|_| served.policy.home_elsewhere().is_none()),
             policy: served.policy,
             pairwise: served.pairwise,
             seal: served.seal,
@@ -316,6 +328,11 @@ impl Facade {
     pub(crate) fn check_revision(&self) -> Result<(), RefusalId> {
         let lacks = self.shared.lacks_revision.load(Ordering::Relaxed);
         if lacks { Err(refusal::REVISION_MISSING) } else { Ok(()) }
+    }
+
+    /// Counts the recent users of this issuer.
+    pub(crate) fn count_users(&self) -> UserCount {
+        self.memory.users.count(&self.policy.digest, self.shared.clock.monotonic())
     }
 
     /// Returns the keys that encrypt the region's own data.

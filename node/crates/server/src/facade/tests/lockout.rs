@@ -148,7 +148,8 @@ async fn strangers_and_intended_refusals_are_no_lockout() {
     let junk = |_: &Lab| Vec::from(USERS.map(|user| format!("{user}.b.c")));
     let expired = |lab: &Lab| tokens(lab, &json!({"exp": lab.clock.now().seconds() - 1}));
     let foreign = |lab: &Lab| tokens(lab, &json!({"home_region": "us"}));
-    let kinds: [&dyn Fn(&Lab) -> Vec<String>; 4] = [&forged, &junk, &expired, &foreign];
+    type Tokens<'a> = &'a dyn Fn(&Lab) -> Vec<String>;
+    let kinds: [Tokens<'_>; 4] = [&forged, &junk, &expired, &foreign];
     for way in WAYS {
         for kind in kinds {
             // The users have just gone, so nothing outweighs the refusals.

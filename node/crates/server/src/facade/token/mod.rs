@@ -6,6 +6,7 @@ mod decision;
 mod facts;
 mod grant_input;
 mod parameters;
+mod sessions;
 #[cfg(test)]
 mod tests;
 
@@ -33,7 +34,7 @@ use http::HeaderMap;
 use self::{
     decision::{Decision, decide},
     facts::{gather, proved_key, random_opaque_token},
-    grant_input::{SubjectToken, examine_refused_grant, gather_tokens},
+    grant_input::{PresentedTokens, SubjectToken, examine_refused_grant, gather_tokens},
     parameters::{read_request, render},
 };
 pub(super) use self::{facts::proofs, grant_input::gather_global_token};
@@ -110,15 +111,22 @@ async fn issue(
 
     let proved = proved_key(call, client, headers)?;
     let tokens = gather_tokens(call, client, form, &grant, subject).await?;
+    if let PresentedTokens::Tokens(subject, _) = &tokens {
+        call.note_subject_token(subject);
+    } else if let PresentedTokens::Login(Some(login), ..) = &tokens {
+        call.note_login(login.token());
+    }
     if headers.is_none() {
         call.note_application(tokens.application(call.policy()));
     }
     // A gateway comes again only when the new token ends, so its global token is not worth caching.
     let is_first_seen = headers.is_some() && tokens.is_first_seen();
     let keeps_login = headers.is_some() && client.client().refresh_for.is_some();
+    let presented = sessions::Presented::of(call, &request, &tokens);
     let (facts, indexes) = gather(call, &grant, tokens, proved, keeps_login)?;
 
-    let Decision { policy, authorization } = decide(call, client, &request, grant, facts)?;
+    let decided = decide(call, client, &request, grant, facts);
+    let Decision { policy, authorization } = sessions::remember(call, presented, decided).await?;
     // A gateway's question has counted only as a check. Its exchange counts after the decision, so
     // that strangers cannot use up the gateway's rate with invalid tokens.
     call.use_rate(client)?;
