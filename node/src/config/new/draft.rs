@@ -416,7 +416,12 @@ url = "sqlite:{state}region.db"
             Some("entra") => "/roles",
             _ => "/groups",
         };
-        let organizations = Organizations::find(self.provider.preset, self.sample).rules();
+        let organizations = Organizations::find(
+            self.provider.preset,
+            self.sample,
+            &std::collections::BTreeSet::new(),
+        )
+        .rules();
         let organizations: String = organizations
             .split_inclusive('\n')
             .flat_map(|line| [if line == "\n" { "" } else { "# " }, line])

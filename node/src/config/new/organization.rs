@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 use super::{
     draft::commented,
     sample::Sample,
-    shape::{KeptClaim, toml_list},
+    shape::{ENTITLEMENTS, KeptClaim, toml_list},
 };
 
 /// The names of such claims, in small letters and without `_` and `-`. Providers put a URL or a prefix
@@ -38,12 +38,23 @@ const OF_KEYCLOAK: &str = "organization";
 /// What Keycloak's mappers write into the object of an organization, besides its attributes.
 const MEMBERS: [&str; 3] = ["/groups", "/id", "/realm_access/roles"];
 
+/// The members that name an organization. Like rights, they are kept. Any other one may be about a person.
+const IDS: [&str; 4] = ["code", "id", "name", "slug"];
+
 /// The claims, each with the members that are kept if it has an object for each organization.
 pub(super) struct Organizations(BTreeMap<KeptClaim, BTreeSet<String>>);
 
 impl Organizations {
     /// Finds those of the sample, and those that the product gives only to some users or requests.
-    pub(super) fn find(preset: Option<&str>, sample: Option<&Sample>) -> Self {
+    /// `rights` are the token's own claims with rights, which Keycloak also writes for each organization.
+    pub(super) fn find(
+        preset: Option<&str>,
+        sample: Option<&Sample>,
+        rights: &BTreeSet<KeptClaim>,
+    ) -> Self {
+        let rights = rights.iter().map(KeptClaim::pointer);
+        let of_each: BTreeSet<String> =
+            MEMBERS.map(str::to_owned).into_iter().chain(rights).collect();
         let usual: &[&str] = match preset {
             Some("auth0") => &["org_id", "org_name"],
             Some("entra") => &["tid"],
@@ -54,7 +65,7 @@ impl Organizations {
         };
         let mut claims = BTreeMap::new();
         for &name in usual {
-            let members = MEMBERS.into_iter().filter(|_| name == OF_KEYCLOAK).map(str::to_owned);
+            let members = of_each.iter().filter(|_| name == OF_KEYCLOAK).cloned();
             claims.insert(KeptClaim::new(&[name]), members.collect::<BTreeSet<_>>());
         }
         let found = sample.into_iter().flat_map(|sample| sample.token.payload());
@@ -62,15 +73,15 @@ impl Organizations {
             let whole = KeptClaim::new(&[name.as_str()]);
             if let Some(one) = value.as_object().filter(|one| !one.values().all(Value::is_object)) {
                 claims.remove(&whole);
-                let members = leaves(&[name.as_str()], one).into_iter();
+                let members = leaves(&[name.as_str()], one, true).into_iter();
                 claims.extend(members.map(|member| (member, BTreeSet::new())));
                 continue;
             }
             let members = claims.entry(whole).or_default();
             let entries = elements(value).iter().filter_map(Value::as_object).flat_map(Map::values);
             for entry in entries.filter_map(Value::as_object) {
-                members.extend(MEMBERS.map(str::to_owned));
-                members.extend(leaves(&[], entry).iter().map(KeptClaim::pointer));
+                members.extend(of_each.clone());
+                members.extend(leaves(&[], entry, true).iter().map(KeptClaim::pointer));
             }
         }
         Self(claims)
@@ -103,11 +114,16 @@ fn is_organization(name: &str) -> bool {
     NAMES.contains(&last) || parts.next().is_some_and(is_id_of)
 }
 
-/// Returns the places of all values in an object at `path` that are no objects, and no ids of the person.
-fn leaves(path: &[&str], object: &Map<String, Value>) -> Vec<KeptClaim> {
+/// Returns the places of the names and the rights in an object at `path`.
+fn leaves(path: &[&str], object: &Map<String, Value>, is_outermost: bool) -> Vec<KeptClaim> {
     let below = |(name, value): (&String, &Value)| {
         let path = [path, &[name.as_str()]].concat();
-        value.as_object().map_or_else(|| vec![KeptClaim::new(&path)], |inner| leaves(&path, inner))
+        let is_kept =
+            ENTITLEMENTS.contains(&name.as_str()) || is_outermost && IDS.contains(&name.as_str());
+        match value.as_object() {
+            Some(inner) => leaves(&path, inner, false),
+            None => Vec::from_iter(is_kept.then(|| KeptClaim::new(&path))),
+        }
     };
     object.iter().filter(|(name, _)| !is_linking_claim(name)).flat_map(below).collect()
 }

@@ -22,7 +22,7 @@ use super::{
 };
 
 /// The names under which providers list what a user may do. Auth0 puts a URL before them.
-const ENTITLEMENTS: [&str; 8] =
+pub(super) const ENTITLEMENTS: [&str; 8] =
     ["cognito:groups", "entitlements", "group", "groups", "permissions", "role", "roles", "wids"];
 /// Claims about the request, with their comments. Services of Entra ID, AD FS and Okta read them in
 /// place of `scope` and `azp`.
@@ -168,7 +168,7 @@ impl Shape<'_> {
     }
 
     fn organizations(&self) -> Organizations {
-        Organizations::find(self.preset, Some(self.sample))
+        Organizations::find(self.preset, Some(self.sample), &self.entitlements())
     }
 
     fn request_claims(&self) -> impl Iterator<Item = (&'static str, &'static str)> {

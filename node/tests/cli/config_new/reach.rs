@@ -97,16 +97,19 @@ fn the_shape_keeps_the_organization_also_if_the_sample_lacks_it() {
 }
 
 #[test]
-fn one_rule_keeps_the_members_of_the_sample_for_every_customer() {
+fn one_rule_keeps_the_ids_and_rights_of_every_customer_and_no_attribute() {
     let sample = example("keycloak", "access_person");
-    let customer = |plan: &str| json!({"id": plan, "plan": [plan], "resource_access": {"wiki": {"roles": [plan]}}});
+    let customer = |plan: &str| json!({"id": plan, "resource_access": {"wiki": {"roles": [plan]}}});
     let limits = |name: &str| {
         json!({
             "organization": { name: customer(name) }, "https://example.com/tenant_id": name,
             "tenant": {"id": name},
         })
     };
-    let desk = Desk::new(&sample, &limits("acme"));
+    let mut first = limits("acme");
+    first["organization"]["acme"] = json!({"id": "acme", "contact": ["bob@example.com"]});
+    first["resource_access"] = json!({"wiki": {"roles": ["reader"]}});
+    let desk = Desk::new(&sample, &first);
     let written = desk.require_accepted(&desk.generate_in_shape(&[]), "keycloak");
     assert!(!written.contains("acme"), "{written}");
     let mut change = limits("koala");
