@@ -117,7 +117,7 @@ impl RecentUsers {
         let mut causes = BTreeMap::<RefusalId, u32>::new();
         let mut first_refusal = now;
         let mut last_refusal = Duration::ZERO;
-        let mut last_success = Duration::ZERO;
+        let mut successes = Vec::new();
         for place in &self.0 {
             let mut place = lock(place);
             place.take_if(|visit| now.saturating_sub(visit.at) >= WINDOW);
@@ -125,7 +125,7 @@ impl RecentUsers {
             match refused {
                 None => {
                     count.served += 1;
-                    last_success = last_success.max(at);
+                    successes.push(at);
                 }
                 Some(Refused { id, since, by }) if by == policy_tag(policy) => {
                     count.refused += 1;
@@ -136,9 +136,13 @@ impl RecentUsers {
                 Some(_) => {}
             }
         }
-        let is_over = last_success > last_refusal && now.saturating_sub(last_refusal) > ENDS_AFTER;
+        // A user who was served before the refusals began, and has not asked since, may be refused too.
+        let served_since = successes.iter().filter(|at| **at >= first_refusal).count();
+        let served_since = u32::try_from(served_since).unwrap_or(count.served);
+        let is_over = successes.iter().any(|at| *at > last_refusal)
+            && now.saturating_sub(last_refusal) > ENDS_AFTER;
         let is_lockout = count.refused >= REFUSED_MIN
-            && count.refused * ONE_IN >= count.refused + count.served
+            && count.refused * ONE_IN >= count.refused + served_since
             && last_refusal.saturating_sub(first_refusal) >= LASTS_MIN
             && !is_over;
         let leading = causes.into_iter().max_by_key(|(_, users)| *users).map(|(id, _)| id);
@@ -193,6 +197,15 @@ mod tests {
             }
             assert_eq!(users.lockout(10), expected, "{refused} and {served}");
         }
+    }
+
+    #[test]
+    fn users_who_were_served_before_hide_no_lockout() {
+        let users = RecentUsers::default();
+        users.visit(0..30, None, 0);
+        users.visit(0..6, HOMELESS, 25);
+        users.visit(0..6, HOMELESS, 35);
+        assert_eq!(users.lockout(35), HOMELESS);
     }
 
     #[test]
