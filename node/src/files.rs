@@ -331,6 +331,9 @@ pub fn read(path: &Path) -> Result<SourceFile, CliError> {
 
 /// Returns the error for a configuration file that cannot be read.
 pub(super) fn unreadable(path: &Path, error: &io::Error) -> CliError {
+    if error.kind() != io::ErrorKind::NotFound {
+        return CliError::unread(path, error);
+    }
     let here = if path == Path::new(INSTALLED) {
         "this directory has no `region.toml` either: "
     } else {

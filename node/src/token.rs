@@ -23,7 +23,10 @@ pub fn read_token(path: &Path) -> Result<UnverifiedJws, CliError> {
     UnverifiedJws::parse(&text).map_err(|error| {
         CliError::new(
             Exit::Refused,
-            format_args!("`{}` does not contain a JWT: {error}", path.display()),
+            format_args!(
+                "`{}` does not contain a JWT that a region can read: {error}",
+                path.display()
+            ),
         )
     })
 }
