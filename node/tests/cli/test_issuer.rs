@@ -149,8 +149,8 @@ fn the_same_seed_time_and_port_lead_to_the_same_tokens() {
             }
         }
         assert_ne!(claims(&first[&0])["jti"], claims(&first[&3])["jti"]);
-        assert_eq!(claims(&first[&0])["iat"], 1_893_456_000);
-        assert_eq!(claims(&first[&2])["iat"], 1_893_456_000 - 3_600);
+        assert_eq!(claims(&first[&0])["iat"], 1_893_456_000 - 5);
+        assert_eq!(claims(&first[&2])["iat"], 1_893_456_000 - 3_600 - 5);
     }
 }
 

@@ -485,7 +485,7 @@ async fn a_listed_certificate_is_trusted_for_its_names_until_it_expires() {
         ("localhost", 4000, true, None),
         ("localhost", 4000, false, Some("unknown authority")),
         ("login.example.com", 4000, true, Some("not valid for name")),
-        ("localhost", 2020, true, Some("Expired")),
+        ("localhost", 2020, true, Some("valid until 2020-01-01")),
     ] {
         let mut params = CertificateParams::new(vec![name.to_owned()]).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

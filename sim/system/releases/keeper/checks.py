@@ -68,9 +68,16 @@ def check_erasures(region: Region) -> None:
 
 
 def check_files(region: Region) -> None:
-    # The teams of 0.4 took claims without a list. At feature level 1, `plan` lets them keep those.
-    errors = region.ask("config", "check", accepted=(0, 1))["errors"]
-    assert all(error["message"].startswith("`teams.claims`") for error in errors), errors
+    def errors() -> list[str]:
+        found = region.ask("config", "check", accepted=(0, 1))["errors"]
+        # The teams of 0.4 took claims without a list. At feature level 1, `plan` lets them keep those.
+        return [error["message"] for error in found if not error["message"].startswith("`teams.claims`")]
+
+    # One region of 0.4.0 has a misspelt guarantee. This is the step that its error names.
+    if any("`/phone_number_verified`" in error for error in errors()):
+        edit(region, '"/phone_number/verified"', '"/phone_number/verified", "/phone_number_verified"')
+        apply(region)
+    assert not errors(), errors()
     region.ask("plan", "--exit-code")
 
 

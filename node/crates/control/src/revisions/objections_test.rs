@@ -4,21 +4,19 @@ use exequatur_admin_api::model::{ApplyRequest, Source};
 
 use crate::bench::{Region, service, socket, until};
 
-/// With a second provider, the client's id counts at both.
-const SECOND_PROVIDER: &str = "[[provider]]\nname = 'staff'\npreset = 'keycloak'\n\
-    issuer = 'https://login.example.com/realms/staff'\naudience = ['https://exequatur.example']\n\
-    home_region = { from = '/home_region', values = ['eu-central'] }\n";
-const OBJECTION: &str = "may exchange tokens of every provider";
+const MISSPELT: &str = "[[condition]]\nid = 'c'\npolicies = \
+    'forbid (principal, action, resource) when { principal has contry && principal.contry == \"KP\" };'\n";
+const OBJECTION: &str = "impossible";
 
 #[tokio::test]
 async fn a_stored_revision_serves_and_returns_but_no_new_one_is_like_it() {
     let region = Region::new().await;
-    let machine = region.start(SECOND_PROVIDER).await;
+    let machine = region.start(MISSPELT).await;
     assert_eq!(machine.serves(), Some(1));
     let is_warned_of = || machine.revisions().overview().objections.concat().contains(OBJECTION);
     until("the warning", is_warned_of).await;
 
-    let changed = format!("{SECOND_PROVIDER}{}", service("new"));
+    let changed = format!("{MISSPELT}{}", service("new"));
     let refusal = machine.apply(&socket(), &changed).await.unwrap_err();
     assert!(refusal.message.contains(OBJECTION), "{refusal:?}");
 
