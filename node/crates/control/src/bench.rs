@@ -220,6 +220,12 @@ impl Region {
         Box::pin(Self::found(false)).await
     }
 
+    /// Founds a federation of one region, whose changes need no approval.
+    pub(crate) async fn alone() -> Arc<Self> {
+        let [region] = Box::pin(Self::found(false)).await;
+        region
+    }
+
     /// Founds two or three regions with one ledger. The second is the declared stand-in of the first.
     pub(crate) async fn with_stand_in<const N: usize>() -> [Arc<Self>; N] {
         let regions = Box::pin(Self::found(true)).await;

@@ -340,7 +340,7 @@ async fn a_refusal_for_another_algorithm_names_the_services_and_the_order() {
 
 #[tokio::test]
 async fn a_plan_names_the_former_provider_to_a_service_that_begins_to_get_ids() {
-    let region = Region::new().await;
+    let region = Region::alone().await;
     let machine = region.start("").await;
     let mut source = region.files(&format!("{}subject = 'provider'\n", service("legacy")));
     let Source::Files { content, .. } = &mut source else { panic!("expected files") };
